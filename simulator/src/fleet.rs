@@ -383,6 +383,7 @@ impl Fleet {
             changes: Default::default(),
             with_clients: self.with_clients.clone(),
             earlier_deltas: Vec::new(),
+            whole_files: Vec::new(),
             removes: false,
             devices: LeftOut::default(),
             large_fleet: false,

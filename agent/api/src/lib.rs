@@ -19,7 +19,6 @@ pub mod causes;
 pub mod client;
 pub mod command;
 pub mod components;
-pub mod compression;
 pub mod diff;
 pub mod discovery;
 pub mod hosts;

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use groundswell_api::calls::message::{self, fill_batch};
 use groundswell_api::calls::space::{Space, SpaceRequest};
+use groundswell_api::calls::upcoming::FileHashes;
 use groundswell_api::messages::EgressRequest;
 use groundswell_components::file_access;
 use groundswell_delta::{TREE_ENCODING_BYTES_MAX, Tree};
 use groundswell_network::transfer::UploadBudget;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::transfer::PieceHashes;
 use groundswell_storage::blocking;
 use groundswell_storage::slots::{Component, FileAccess};
 use groundswell_storage::store::blobs::StoreError;
@@ -117,7 +119,24 @@ impl Blobs {
         let store = self.content.store.clone();
         let storing = tokio::task::spawn_blocking(move || store.import_many(&blobs));
         let stored = storing.await.map_err(|panic| panic_error(&panic))?;
+
+        let files: BTreeSet<Digest> =
+            digests.iter().filter_map(|chunk| self.content.store.file_of(chunk)).collect();
+        // If the transfer's queue is full, peers will ask again.
+        let _ = self.content.transfer.announce(Vec::from_iter(files));
         self.finish_upload(digests, stored).await
+    }
+
+    /// Keeps the piece hashes of a file that is being uploaded. They must merge to its digest.
+    pub(crate) async fn set_piece_hashes(&self, FileHashes { file, values }: FileHashes) -> io::Result<()> {
+        let store = self.content.store.clone();
+        blocking(move || {
+            let Some((bytes, _)) = store.assembled_pieces(&file) else { return Ok(()) };
+            let hashes =
+                PieceHashes::checked(file, bytes, values.as_chunks().0.to_vec()).map_err(io::Error::other)?;
+            store.set_piece_hashes(hashes).map_err(io::Error::other)
+        })
+        .await
     }
 
     /// Tells the loop of the new blobs, or makes room if they did not fit.
@@ -152,7 +171,9 @@ impl Blobs {
 
     fn size(&self, digest: &Digest) -> Option<u64> {
         let Content { store, slots, .. } = &self.content;
-        store.bytes(digest).or_else(|| slots.locate_chunk(digest).map(|chunk| u64::from(chunk.bytes)))
+        let chunk = || slots.locate_chunk(digest).map(|chunk| u64::from(chunk.bytes));
+        let file = || store.assembled_pieces(digest).map(|(bytes, _)| bytes);
+        store.bytes(digest).or_else(chunk).or_else(file).or_else(|| Some(slots.locate_file(digest)?.bytes))
     }
 
     /// Reads blobs from the first on, until a batch is full or one is missing.

@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::{Arc, LazyLock};
 
+use futures::future::join_all;
 use groundswell_api::calls::firewall::Introduction;
 use groundswell_api::calls::message::{self, refusal};
 use groundswell_api::calls::packs::PackRequest;
@@ -12,12 +13,15 @@ use groundswell_api::calls::permit::Order;
 use groundswell_api::calls::plain_values::PlainKey;
 use groundswell_api::calls::space::SpaceRequest;
 use groundswell_api::calls::tar::TarFrame;
-use groundswell_api::calls::{Call, CopyStep, Request as _, request};
+use groundswell_api::calls::upcoming::{FileHashes, Upcoming};
+use groundswell_api::calls::{Call, Caller as _, CopyStep, Request as _, request};
 use groundswell_api::jury::{JurorView, ViewRequest};
 use groundswell_api::takeover::Project;
 use groundswell_http::budget::Budget;
 use groundswell_network::link::Link;
 use groundswell_network::transfer::PieceStream;
+use groundswell_protocol::facts::fact::body_id;
+use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::wire::codec;
 use groundswell_reporting::notifications::Notifier;
@@ -187,6 +191,22 @@ impl CallServer {
         let _ = timeout(MESSAGE_TIMEOUT, stream.shutdown()).await;
     }
 
+    /// Passes on a publisher's word that it is uploading a release here, or acts on that of another agent.
+    async fn take_upcoming(&self, caller: NodeId, upcoming: Upcoming) -> io::Result<()> {
+        let manifest: SignedFact = codec::decode(&upcoming.manifest).map_err(io::Error::other)?;
+        if caller != self.peers.own_node() {
+            self.mailbox.tell(Request::Upcoming { manifest, holder: caller }).await;
+            return Ok(());
+        }
+        self.packs.expect(RolloutId(body_id(&manifest.body)));
+        let peers = self.peers.clone();
+        // A member that does not answer fetches the release once it is published.
+        tokio::spawn(async move {
+            join_all(peers.linked_members().into_iter().map(|member| peers.ask(member, &upcoming))).await;
+        });
+        Ok(())
+    }
+
     /// Returns the encoded answer. An order that has many writes all but the last to `stream`.
     async fn answer(
         &self,
@@ -197,7 +217,12 @@ impl CallServer {
     ) -> io::Result<Vec<u8>> {
         let is_local = caller == self.peers.own_node();
         match call {
-            Call::Direct { .. } | Call::AddHistory { .. } | Call::RecordAccess { .. } if !is_local => {
+            Call::Direct { .. }
+            | Call::AddHistory { .. }
+            | Call::RecordAccess { .. }
+            | Call::FileHashes { .. }
+                if !is_local =>
+            {
                 Err(refusal("this is only for the machine's own socket"))
             }
             Call::Direct { order: Order::TakeOver { .. } } => Err(refusal("a takeover needs the enrol key")),
@@ -247,6 +272,12 @@ impl CallServer {
             Call::Packs { rollout, tree, known } => {
                 let request = PackRequest { rollout, tree, selection: bytes, known };
                 PackRequest::answer(&self.packs.answer(request).await)
+            }
+            Call::Upcoming => {
+                Upcoming::answer(&self.take_upcoming(caller, Upcoming { manifest: bytes }).await?)
+            }
+            Call::FileHashes { file } => {
+                FileHashes::answer(&self.blobs.set_piece_hashes(FileHashes { file, values: bytes }).await?)
             }
             Call::Outcome { rollout } => {
                 let facts = self.mailbox.ask(|answer| Request::Outcome(rollout, answer)).await?;

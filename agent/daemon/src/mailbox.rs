@@ -92,6 +92,11 @@ pub(crate) enum Request {
     Submit(SignedFact, Responder<InputVerdict>),
     /// Tells of blobs that were uploaded to the store.
     Arrived(Vec<Digest>),
+    /// Tells of a release that is being uploaded to `holder`. Its manifest is not verified yet.
+    Upcoming {
+        manifest: SignedFact,
+        holder: NodeId,
+    },
     /// Imports these rollouts if all are done, and answers whether they are.
     Import(Vec<RolloutId>, Responder<bool>),
     /// Gives up the component's replica, and answers whether there is one.

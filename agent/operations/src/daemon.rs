@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use groundswell_api::Client;
+use groundswell_api::calls::upcoming::{FileHashes, RENEWED_EVERY, Upcoming};
 use groundswell_api::calls::{CallError, Caller, Reply, Request};
 use groundswell_api::command::CommandTarget;
 use groundswell_api::jury::needs_overlay;
@@ -18,17 +19,22 @@ use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::status::{RolloutStatus, Status};
 use groundswell_protocol::rollout::quorum::Quorum;
+use groundswell_protocol::transfer::PieceHashes;
+use groundswell_protocol::wire::codec;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::directory::NamedBlob;
 use groundswell_release::observer::{Observer, Unobserved};
 use groundswell_release::problem::Problem;
-use groundswell_release::publish::Recipient;
+use groundswell_release::publish::{Batch, Recipient, batch_bytes};
 use groundswell_units::clock::unix_seconds;
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use crate::losses::{Losses, check_homes_stay};
 
 pub(crate) const CALLS_AT_ONCE: usize = 24;
+/// One batch of blobs travels while the agent stores another.
+const BATCHES_AT_ONCE: usize = 2;
 /// How long after its start an agent may still be linking to the members.
 const LINKING_TIME: Duration = Duration::from_secs(10);
 const REPORTS_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +45,8 @@ const REPORTS_STALLED_AFTER: Duration = Duration::from_secs(12);
 pub struct Daemon {
     client: Client,
     runtime: Runtime,
+    /// These repeat the offers of releases that are being uploaded. They run while any request does.
+    offers: JoinSet<()>,
 }
 
 impl Daemon {
@@ -48,7 +56,7 @@ impl Daemon {
     }
 
     pub fn new(client: Client) -> Result<Self, Problem> {
-        Ok(Self { client, runtime: single_threaded("talk to the agent")? })
+        Ok(Self { client, runtime: single_threaded("talk to the agent")?, offers: JoinSet::new() })
     }
 
     /// Runs asynchronous work with the client, and blocks until it is done.
@@ -284,8 +292,46 @@ impl Recipient for Daemon {
         Ok(self.runtime.block_on(self.client.put_blob(blob.digest, blob.bytes, file))?)
     }
 
-    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Problem> {
+    fn upload_many(&mut self, blobs: Batch) -> Result<(), Problem> {
         Ok(self.runtime.block_on(self.client.put_blobs(blobs))?)
+    }
+
+    fn upload_batches(
+        &mut self,
+        batches: impl Iterator<Item = Result<Batch, Problem>>,
+        on_sent: &mut dyn FnMut(usize, u64),
+    ) -> Result<(), Problem> {
+        let upload = async |batch: Result<Batch, Problem>| {
+            let batch = batch?;
+            let sent = (batch.len(), batch_bytes(&batch));
+            self.client.put_blobs(batch).await?;
+            Ok::<_, Problem>(sent)
+        };
+        let mut uploads = futures::stream::iter(batches).map(&upload).buffer_unordered(BATCHES_AT_ONCE);
+        while let Some(sent) = self.runtime.block_on(uploads.next()) {
+            let (blobs, bytes) = sent?;
+            on_sent(blobs, bytes);
+        }
+        Ok(())
+    }
+
+    fn offer_early(&mut self, manifest: &SignedFact, files: &[PieceHashes]) {
+        let Ok(status) = self.runtime.block_on(self.client.status()) else { return };
+        let agent = status.node.node;
+        for hashes in files {
+            let request = FileHashes { file: hashes.blob(), values: hashes.values().as_flattened().to_vec() };
+            if self.ask(agent, &request).is_err() {
+                return;
+            }
+        }
+        let client = self.client.clone();
+        let request = Upcoming { manifest: codec::encode(manifest) };
+        let offer = async move {
+            while client.ask(agent, &request).await.is_ok() {
+                tokio::time::sleep(RENEWED_EVERY).await;
+            }
+        };
+        self.offers.spawn_on(offer, self.runtime.handle());
     }
 
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Problem> {
@@ -293,6 +339,7 @@ impl Recipient for Daemon {
     }
 
     fn submit(&mut self, fact: &SignedFact) -> Result<bool, Problem> {
+        self.offers.abort_all();
         self.submit_fact(fact)
     }
 }

@@ -15,23 +15,25 @@
 //! Opening an untrusted directory is safe: the manifest is read within size limits, and is not trusted until its
 //! signatures are checked. Whoever reads a blob must verify its digest.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use groundswell_delta::{EntryKind, TREE_ENCODING_BYTES_MAX, Tree};
+use groundswell_delta::{ChunkRef, EntryKind, TREE_ENCODING_BYTES_MAX, Tree};
 use groundswell_protocol::bounds::{CENSUS_MAX, MANIFEST_MAX, SIGNATURES_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{BadFact, Fact, RolloutId, SignedFact, Statement};
+use groundswell_protocol::transfer::PieceHashes;
 use groundswell_protocol::trust::builds::Build;
 use groundswell_protocol::trust::bundle::Bundle;
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::policy::FleetId;
 use groundswell_protocol::wire::codec;
 
-use crate::disk::{open_regular, read_bounded, write_atomic};
+use crate::disk::{hash_pieces, open_regular, read_bounded, write_atomic};
 use crate::lent::{self, LentTree};
 use crate::problem::Problem;
 
@@ -277,6 +279,41 @@ impl ReleaseDirectory {
             bytes.extend(blob);
         }
         Ok(Some(bytes))
+    }
+
+    /// Returns the piece hashes of those whole files that have a chunk among `chunks`.
+    pub(crate) fn piece_hashes(&self, chunks: &BTreeSet<Digest>) -> Result<Vec<PieceHashes>, Problem> {
+        let mut unhashed = BTreeSet::from_iter(self.manifest.whole_files.iter().copied());
+        let mut all = Vec::new();
+        for build in self.manifest.all_builds() {
+            if unhashed.is_empty() {
+                break;
+            }
+            for entry in self.read_tree_of(&build)?.entries() {
+                let EntryKind::File { digest, bytes, chunks: own, .. } = &entry.kind else { continue };
+                let digest = Digest(*digest.as_bytes());
+                let is_sent = |chunk: &ChunkRef| chunks.contains(&Digest(*chunk.digest.as_bytes()));
+                if unhashed.remove(&digest) && own.iter().any(is_sent) {
+                    all.push(lent::piece_hashes(&digest).map_or_else(|| self.hash_chunks(*bytes, own), Ok)?);
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    fn hash_chunks(&self, bytes: u64, chunks: &[ChunkRef]) -> Result<PieceHashes, Problem> {
+        let mut chunks = chunks.iter();
+        let mut unhashed = VecDeque::new();
+        let hashes = hash_pieces(bytes, |piece, _| {
+            while unhashed.len() < piece.len()
+                && let Some(chunk) = chunks.next()
+            {
+                let content = self.read_blob(&Digest(*chunk.digest.as_bytes()), chunk.bytes as usize);
+                unhashed.extend(content.map_err(|problem| io::Error::other(problem.why))?);
+            }
+            unhashed.read_exact(piece)
+        });
+        hashes.map_err(|error| Problem::reading(&self.path, &error))
     }
 
     /// All blobs that nodes may ask for: the index, the deltas, each chunk once.

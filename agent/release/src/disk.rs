@@ -8,12 +8,30 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use groundswell_protocol::transfer::{PIECE_BYTES, PieceHashes, PieceHashesBuilder};
 use rustix::fs::OFlags;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tempfile::{NamedTempFile, TempDir};
 
 use crate::problem::Problem;
+
+/// Hashes a blob of `bytes` in its pieces. `read` fills a buffer with what follows an offset, from first to last.
+pub fn hash_pieces(
+    bytes: u64,
+    mut read: impl FnMut(&mut [u8], u64) -> io::Result<()>,
+) -> io::Result<PieceHashes> {
+    let mut builder = PieceHashesBuilder::new(bytes).map_err(io::Error::other)?;
+    let mut buffer = vec![0; PIECE_BYTES as usize];
+    let mut offset = 0;
+    while let Some(length) = builder.next_length().filter(|length| *length > 0) {
+        let piece = &mut buffer[..length as usize];
+        read(piece, offset)?;
+        builder.push(piece).map_err(io::Error::other)?;
+        offset += u64::from(length);
+    }
+    builder.finish().map_err(io::Error::other)
+}
 
 /// Opens a regular file for reading. Rejects anything else, and does not block on a named pipe.
 pub fn open_regular(path: &Path) -> Result<File, Problem> {

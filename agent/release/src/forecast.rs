@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 
 use groundswell_delta::{EntryKind, ReadAt, ReadTree, Tree, WINDOW_BYTES_MAX, is_streamed};
-use groundswell_protocol::transfer::BLOB_BYTES_MAX;
 use groundswell_units::formatting::bytes;
 
+pub(crate) const DELTA_BYTES_MAX: u64 = 4 << 30;
 /// A delta of weights must save this part of their size, since it is made and applied by reading all of them.
 const SAVING_DIVISOR: u64 = 10;
 const NOISE_SAMPLES: u64 = 16;
@@ -100,7 +100,7 @@ impl ChangedBytes {
         if chunks.saturating_sub(expected) < self.streamed / SAVING_DIVISOR {
             return Err(NoDelta::SavesLittle(chunks));
         }
-        if expected > BLOB_BYTES_MAX {
+        if expected > DELTA_BYTES_MAX {
             return Err(NoDelta::TooLarge(expected));
         }
         Ok(())

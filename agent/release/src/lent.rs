@@ -18,12 +18,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use groundswell_delta::{ChunkRef, Entry, EntryKind, TREE_ENCODING_BYTES_MAX, Tree, TreePath, chunks};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::transfer::{BLOB_BYTES_MAX, PieceHashes};
 
-use crate::disk::{read_bounded, write_atomic};
+use crate::compression::LARGE_BYTES;
+use crate::disk::{hash_pieces, read_bounded, write_atomic};
 use crate::problem::Problem;
 
-/// A smaller file is copied in a moment.
-const LENT_BYTES_MIN: u64 = 32 << 20;
 /// The longest tick of a file system's clock, if it has fractions of seconds and if it has none.
 const FINE_TICK: Duration = Duration::from_millis(20);
 const COARSE_TICK: Duration = Duration::from_secs(2);
@@ -88,11 +88,13 @@ pub(crate) struct LentFile {
     path: PathBuf,
     stamp: Stamp,
     pub(crate) entry: EntryKind,
+    /// They are known if this process has read the file.
+    piece_hashes: Option<PieceHashes>,
 }
 
 /// Whether a file is large, readable by all, and has no other mode that a release would have to keep or refuse.
 pub fn can_lend(file: &Metadata) -> bool {
-    file.is_file() && file.len() >= LENT_BYTES_MIN && file.mode() & 0o7104 == 0o004
+    file.is_file() && file.len() >= LARGE_BYTES && file.mode() & 0o7104 == 0o004
 }
 
 /// Indexes the file at the absolute `path`, after which a link to it counts as the file. `check` may refuse its content.
@@ -107,31 +109,36 @@ pub fn lend(
     let cached = cache.join("index");
     let known =
         read_bounded(&cached, TREE_ENCODING_BYTES_MAX).ok().and_then(|bytes| Tree::decode(&bytes).ok());
-    let index = if let Some(index) = known {
-        index
+    let (index, piece_hashes) = if let Some(index) = known {
+        (index, None)
     } else {
-        let index = index_and_check(path, stamp, check)?;
+        let (index, piece_hashes) = index_and_check(path, stamp, check)?;
         write_atomic(&cached, &index.encode(), 0o600)?;
-        index
+        (index, piece_hashes)
     };
 
-    for entry in index.entries() {
+    if let Some(entry) = index.entries().first() {
         let mut files = lent_files();
         files.retain(|file| file.path != path);
-        files.push(Arc::new(LentFile { path: path.to_owned(), stamp, entry: entry.kind.clone() }));
+        files.push(Arc::new(LentFile {
+            path: path.to_owned(),
+            stamp,
+            entry: entry.kind.clone(),
+            piece_hashes,
+        }));
     }
     Ok(())
 }
 
-/// Returns a tree of this one file. Three threads read it at once, and share the page cache.
+/// Returns a tree of this one file, and its piece hashes. Three threads read it at once, and share the page cache.
 fn index_and_check(
     path: &Path,
     stamp: Stamp,
     check: impl FnOnce() -> Result<(), Problem> + Send,
-) -> Result<Tree, Problem> {
+) -> Result<(Tree, Option<PieceHashes>), Problem> {
     std::thread::sleep(stamp.tick());
     let (chunks, digest, checked) = std::thread::scope(|scope| {
-        let hashing = scope.spawn(|| hash(path));
+        let hashing = scope.spawn(|| hash(path, stamp.bytes));
         let checking = scope.spawn(check);
         (cut(path), hashing.join(), checking.join())
     });
@@ -139,7 +146,8 @@ fn index_and_check(
 
     let unreadable = |error: io::Error| Problem::reading(path, &error);
     checked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-    let digest = digest.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(unreadable)?;
+    let (digest, piece_hashes) =
+        digest.unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map_err(unreadable)?;
     let kind = EntryKind::File {
         executable: false,
         bytes: stamp.bytes,
@@ -148,12 +156,28 @@ fn index_and_check(
     };
     let entry =
         Entry { path: TreePath::new("file").expect("BUG: a plain name is a path"), kind, private: None };
-    Tree::new(vec![entry])
-        .map_err(|error| Problem::of_tree(format!("cannot release {}", path.display()), &error))
+    let index = Tree::new(vec![entry])
+        .map_err(|error| Problem::of_tree(format!("cannot release {}", path.display()), &error))?;
+    Ok((index, piece_hashes))
 }
 
-fn hash(path: &Path) -> io::Result<blake3::Hash> {
-    Ok(blake3::Hasher::new().update_reader(File::open(path)?)?.finalize())
+/// Piece hashes merge to the digest, so they cost no pass of their own. A file that is too large for a blob has none.
+fn hash(path: &Path, bytes: u64) -> io::Result<(blake3::Hash, Option<PieceHashes>)> {
+    let file = File::open(path)?;
+    if bytes > BLOB_BYTES_MAX {
+        return Ok((blake3::Hasher::new().update_reader(file)?.finalize(), None));
+    }
+    let hashes = hash_pieces(bytes, |piece, offset| file.read_exact_at(piece, offset))?;
+    Ok((hashes.blob().0.into(), Some(hashes)))
+}
+
+/// Returns the piece hashes of the lent file with this digest.
+pub(crate) fn piece_hashes(file: &Digest) -> Option<PieceHashes> {
+    lent_files()
+        .iter()
+        .filter_map(|lent| lent.piece_hashes.as_ref())
+        .find(|hashes| hashes.blob() == *file)
+        .cloned()
 }
 
 fn cut(path: &Path) -> io::Result<Vec<ChunkRef>> {

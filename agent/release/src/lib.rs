@@ -14,7 +14,7 @@
 //! | a release's files | [`tree_files`], [`lent`], [`parallel`], [`ignoring`], [`contents`], [`image`], [`encryption`], [`platforms`] |
 //! | making a release | [`build`], [`forecast`], [`rollback`], [`refill`], [`release_set`], [`directory`], [`audiences`], [`lanes`], [`min_agent`] |
 //! | checking one | [`review`], [`changes`], [`dependencies`], [`exposure`], [`losses`], [`verified`] |
-//! | sending one | [`sign`], [`publish`], [`export`] |
+//! | sending one | [`sign`], [`publish`], [`compression`], [`export`] |
 //!
 //! "Bundle" has two meanings. The fleet bundle ([`bundle`]) is the file with a fleet's policies and census. A bundle of
 //! releases ([`release_set`]) rolls several components out together.
@@ -40,6 +40,7 @@ pub mod build;
 pub mod bundle;
 pub mod census;
 pub mod changes;
+pub mod compression;
 pub mod contents;
 pub mod definition;
 pub(crate) mod delta;

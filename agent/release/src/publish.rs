@@ -1,17 +1,23 @@
 //! Publishes a release to an agent: missing blobs first, then the manifest. The publisher is not needed afterwards.
 //!
-//! Retrying is safe and cheap, because blobs that have arrived are not sent again.
+//! Machines begin to fetch during a long upload, but nothing is published before its end. Retrying is safe and cheap,
+//! because blobs that have arrived are not sent again.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::{RolloutId, SignedFact};
+use groundswell_protocol::transfer::PieceHashes;
 use groundswell_protocol::trust::policy::Policy;
+use groundswell_protocol::wire::codec;
 
+use crate::build::{ScratchTree, write_file};
 use crate::bundle::FleetBundle;
-use crate::directory::{NamedBlob, ReleaseDirectory};
+use crate::directory::{NamedBlob, ReleaseDirectory, ReleasePaths};
+use crate::lent;
 use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::review::{SignatureReview, policy_of};
@@ -24,6 +30,9 @@ const BATCH_BLOBS: usize = 4_096;
 const ROUND_TIME: Duration = Duration::from_secs(600);
 /// How often a round may leave the agent with no fewer blobs missing than before.
 const SETBACKS_MAX: u32 = 2;
+
+/// Small blobs for one request, each with its digest.
+pub type Batch = Vec<(Digest, Vec<u8>)>;
 
 /// The receiver of a release, normally an agent reached through its control socket.
 pub trait Recipient {
@@ -39,13 +48,36 @@ pub trait Recipient {
     fn upload(&mut self, blob: NamedBlob, path: &Path) -> Result<(), Self::Error>;
 
     /// Uploads a batch of small blobs. Fails like [`Self::upload`].
-    fn upload_many(&mut self, blobs: Vec<(Digest, Vec<u8>)>) -> Result<(), Self::Error>;
+    fn upload_many(&mut self, blobs: Batch) -> Result<(), Self::Error>;
+
+    /// Uploads each batch, perhaps several at a time. `on_sent` gets the number and the size of the blobs in each.
+    fn upload_batches(
+        &mut self,
+        batches: impl Iterator<Item = Result<Batch, Problem>>,
+        on_sent: &mut dyn FnMut(usize, u64),
+    ) -> Result<(), Self::Error> {
+        for batch in batches {
+            let batch = batch?;
+            let (count, bytes) = (batch.len(), batch_bytes(&batch));
+            self.upload_many(batch)?;
+            on_sent(count, bytes);
+        }
+        Ok(())
+    }
+
+    /// Lets machines fetch the blobs of a release as they arrive, until it is submitted. `files` are the piece hashes of
+    /// its whole files. This only saves time, so it cannot fail.
+    fn offer_early(&mut self, _manifest: &SignedFact, _files: &[PieceHashes]) {}
 
     /// Limits how much of a release the agent uploads while peers can serve it, in thousandths of the payload.
     fn set_egress(&mut self, release: RolloutId, permille: u32, blobs: &[Digest]) -> Result<(), Self::Error>;
 
     /// Submits a signed document. Returns whether it was new to the agent.
     fn submit(&mut self, fact: &SignedFact) -> Result<bool, Self::Error>;
+}
+
+pub fn batch_bytes(batch: &Batch) -> u64 {
+    batch.iter().map(|(_, content)| content.len() as u64).sum()
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
@@ -71,6 +103,14 @@ struct PlannedUpload<'a> {
     to_send: Vec<NamedBlob>,
     sent_blobs: usize,
     sent_bytes: u64,
+    /// Machines are yet to be told that they may fetch during the upload.
+    offers_early: bool,
+}
+
+impl<'a> PlannedUpload<'a> {
+    fn new(release: &'a ReleaseDirectory, blobs: Vec<NamedBlob>) -> Self {
+        Self { release, blobs, to_send: Vec::new(), sent_blobs: 0, sent_bytes: 0, offers_early: false }
+    }
 }
 
 /// Publishes `release`, with an optional upload budget in thousandths of the payload. `report` receives the bytes sent
@@ -97,13 +137,18 @@ pub fn publish_set<R: Recipient>(
 ) -> Result<Vec<PublishSummary>, R::Error> {
     let trust = fetch_bundle(recipient)?;
     let mut uploads = plan_uploads(set, &trust)?;
+    for upload in &mut uploads {
+        // A budget can be set only once the agent has the blobs.
+        upload.offers_early = egress_permille.is_none();
+    }
     upload_until_complete(&mut uploads, recipient, report)?;
 
     let mut summaries: Vec<PublishSummary> = Vec::new();
     for PlannedUpload { release, blobs, sent_blobs, sent_bytes, .. } in uploads {
         // Set the budget before the manifest makes peers request blobs.
         if let Some(permille) = egress_permille {
-            let digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
+            let mut digests: Vec<Digest> = blobs.iter().map(|blob| blob.digest).collect();
+            digests.extend(&release.manifest().whole_files);
             recipient.set_egress(release.rollout(), permille, &digests)?;
         }
         summaries.push(PublishSummary {
@@ -123,13 +168,40 @@ pub fn publish_set<R: Recipient>(
     Ok(summaries)
 }
 
+/// Uploads what the recipient lacks of the files of a release that is published already, and returns how much that
+/// was. `trees` must have those files, and `out` is a new directory for the time of the upload.
+pub fn supply<R: Recipient>(
+    manifest: &SignedFact,
+    trees: &[ScratchTree],
+    out: &Path,
+    recipient: &mut R,
+    report: &dyn Fn(u64, u64),
+) -> Result<u64, R::Error> {
+    let paths = ReleasePaths(out);
+    fs::create_dir_all(paths.blobs()).map_err(|error| Problem::writing(out, &error))?;
+    write_file(&paths.manifest(), &codec::encode(manifest))?;
+    for tree in trees {
+        let index = tree.index.encode();
+        let digest = Digest::of(&index);
+        write_file(&paths.blob(&digest), &index)?;
+        lent::lend_tree(digest, &tree.path, &tree.index);
+    }
+
+    let release = ReleaseDirectory::open(out)?;
+    let deltas: BTreeSet<Digest> = release.manifest().all_deltas().iter().map(|delta| delta.blob).collect();
+    let mut blobs = release.blobs()?;
+    blobs.retain(|blob| !deltas.contains(&blob.digest));
+    let mut uploads = [PlannedUpload::new(&release, blobs)];
+    upload_until_complete(&mut uploads, recipient, report)?;
+    Ok(uploads[0].sent_bytes)
+}
+
 /// Checks each release, and lists its blobs.
 fn plan_uploads<'a>(set: &'a ReleaseSet, trust: &FleetBundle) -> Result<Vec<PlannedUpload<'a>>, Problem> {
     let mut uploads = Vec::new();
     for release in set.releases() {
         check_signatures(set, release, policy_of(release, trust)?, trust.newest_policy())?;
-        let blobs = release.blobs()?;
-        uploads.push(PlannedUpload { release, blobs, to_send: Vec::new(), sent_blobs: 0, sent_bytes: 0 });
+        uploads.push(PlannedUpload::new(release, release.blobs()?));
     }
     Ok(uploads)
 }
@@ -165,9 +237,7 @@ fn upload_until_complete<R: Recipient>(
         let total = sent + missing.iter().map(|blob| blob.bytes).sum::<u64>();
         let until = Instant::now() + ROUND_TIME;
         for planned in &mut *uploads {
-            upload(planned.release, &planned.to_send, recipient, until, &mut |blobs, bytes| {
-                planned.sent_blobs += blobs;
-                planned.sent_bytes += bytes;
+            upload(planned, recipient, until, &mut |bytes| {
                 sent += bytes;
                 report(sent, total);
             })?;
@@ -198,43 +268,68 @@ fn find_missing<R: Recipient>(
 }
 
 /// Sends large blobs one by one, and small ones in batches, until all are sent or the time is up. `on_sent` gets the
-/// number and the size of the blobs in each request.
+/// size of each request.
 fn upload<R: Recipient>(
-    release: &ReleaseDirectory,
-    blobs: &[NamedBlob],
+    planned: &mut PlannedUpload<'_>,
     recipient: &mut R,
     until: Instant,
-    on_sent: &mut dyn FnMut(usize, u64),
+    on_sent: &mut dyn FnMut(u64),
 ) -> Result<(), R::Error> {
+    let PlannedUpload { release, to_send, sent_blobs, sent_bytes, offers_early, .. } = planned;
+    let mut count = |blobs, bytes| {
+        *sent_blobs += blobs;
+        *sent_bytes += bytes;
+        on_sent(bytes);
+    };
+
     // An index that comes first and alone tells the agent where to put the chunks of large files.
     let builds = release.manifest().all_builds();
     let leads =
         |blob: &NamedBlob| builds.iter().any(|build| build.tree == blob.digest && build.bytes > BATCH_BYTES);
+    let (indexes, rest): (Vec<NamedBlob>, Vec<NamedBlob>) = to_send.iter().copied().partition(leads);
+    for blob in indexes {
+        recipient.upload(blob, &release.blob_path(&blob.digest))?;
+        count(1, blob.bytes);
+    }
+    let is_long = rest.iter().map(|blob| blob.bytes).sum::<u64>() > BATCH_BYTES;
+    if is_long && std::mem::take(offers_early) {
+        let chunks = rest.iter().map(|blob| blob.digest).collect();
+        recipient.offer_early(release.signed(), &release.piece_hashes(&chunks)?);
+    }
+
     let (small, large): (Vec<NamedBlob>, _) =
-        blobs.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64 && !leads(blob));
+        rest.iter().partition(|blob| blob.bytes <= BATCHED_BYTES_MAX as u64);
     for blob in large {
         recipient.upload(blob, &release.blob_path(&blob.digest))?;
-        on_sent(1, blob.bytes);
+        count(1, blob.bytes);
         if Instant::now() >= until {
             return Ok(());
         }
     }
 
+    let mut small = small.iter();
+    let mut is_first = true;
+    let batches = std::iter::from_fn(|| {
+        let has_time = std::mem::take(&mut is_first) || Instant::now() < until;
+        (has_time && small.len() > 0).then(|| read_batch(release, &mut small))
+    });
+    recipient.upload_batches(batches, &mut count)
+}
+
+fn read_batch<'a>(
+    release: &ReleaseDirectory,
+    blobs: &mut impl Iterator<Item = &'a NamedBlob>,
+) -> Result<Batch, Problem> {
     let mut batch = Vec::new();
     let mut bytes = 0;
-    for (blob, number) in small.iter().zip(1..) {
+    while bytes < BATCH_BYTES
+        && batch.len() < BATCH_BLOBS
+        && let Some(blob) = blobs.next()
+    {
         batch.push((blob.digest, release.read_blob(&blob.digest, BATCHED_BYTES_MAX)?));
         bytes += blob.bytes;
-        if bytes >= BATCH_BYTES || batch.len() == BATCH_BLOBS || number == small.len() {
-            let count = batch.len();
-            recipient.upload_many(std::mem::take(&mut batch))?;
-            on_sent(count, std::mem::take(&mut bytes));
-            if Instant::now() >= until {
-                return Ok(());
-            }
-        }
     }
-    Ok(())
+    Ok(batch)
 }
 
 fn fetch_bundle<R: Recipient>(recipient: &mut R) -> Result<FleetBundle, R::Error> {

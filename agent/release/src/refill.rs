@@ -40,6 +40,7 @@ pub fn refill_with_definition(
         index_bytes: index.len() as u64,
         bytes: new.bytes(),
         deltas: Vec::new(),
+        whole_files: Vec::new(),
         builds: None,
         definition,
         note: crate::notes::without_values(&terms.manifest().component, &terms.manifest().note),

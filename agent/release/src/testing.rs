@@ -131,6 +131,7 @@ pub fn released(bundle: &FleetBundle, component: &str, key: &KeyPair) -> (Rollou
         confines_to: Vec::new(),
         with_clients: Default::default(),
         earlier_deltas: Vec::new(),
+        whole_files: Vec::new(),
         labelled: None,
         placement: None,
         builds: None,

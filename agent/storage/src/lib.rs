@@ -35,8 +35,7 @@ pub mod slots;
 pub mod store;
 pub mod visitors;
 
-/// From this size on, a version, a file or a delta is not worth a second copy on the same disk.
-pub const LARGE_BYTES: u64 = 32 << 20;
+pub use groundswell_release::compression::LARGE_BYTES;
 /// This much of the disk stays free beside a new version, for the journal, logs and other programs.
 const RESERVE_BYTES: u64 = 64 << 20;
 

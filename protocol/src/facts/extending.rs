@@ -6,12 +6,13 @@ use super::extension::{
     BEHIND, BUILD, BUILDS, BUNDLE, BUSY, BY_OLD, CANARY, CHANGES, CHECK, CLOCK, CONFINES, DEFINITION,
     DEVICES, EARLIER_DELTAS, EMERGENCY, ENDED, ENOUGH, Extension, LANE, LARGE_FLEET, LATER, LEAST_AGENT,
     LEFT_OUT, LIMITS, MIGRATES, NAMED_KEYS, OWN_LABELS, PLACEMENT, READINGS, REMOVES, RESTS, RINGS,
-    ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC, TRIAL, UNAVAILABLE, USES, WATCH, WHOLE_WAVES, WITH_CLIENTS,
-    min_agent_extension, min_agent_of, since,
+    ROLLS_BACK, RULES, RUN, SCHEDULE, TRAFFIC, TRIAL, UNAVAILABLE, USES, WATCH, WHOLE_FILES, WHOLE_WAVES,
+    WITH_CLIENTS, min_agent_extension, min_agent_of, since,
 };
 use super::fact::{BadFact, Statement};
 use super::statements::BeaconBehind;
-use crate::bounds::{EARLIER_DELTAS_MAX, PINS_MAX};
+use crate::bounds::{EARLIER_DELTAS_MAX, PINS_MAX, WHOLE_FILES_MAX};
+use crate::digest::Digest;
 use crate::trust::audience::Labelled;
 use crate::trust::command::CommandKind;
 use crate::trust::earlier_deltas::DeltaLink;
@@ -70,6 +71,7 @@ fn ignorable_of_manifest(manifest: &Manifest) -> Vec<Extension> {
             EARLIER_DELTAS,
             (!manifest.earlier_deltas.is_empty()).then(|| codec::encode(&manifest.earlier_deltas)),
         ),
+        (WHOLE_FILES, (!manifest.whole_files.is_empty()).then(|| codec::encode(&manifest.whole_files))),
     ];
     values
         .into_iter()
@@ -92,6 +94,12 @@ fn extend_manifest_if_legible(manifest: &mut Manifest, number: u16, value: &[u8]
         && links.len() <= EARLIER_DELTAS_MAX
     {
         manifest.earlier_deltas = links;
+    }
+    if number == WHOLE_FILES
+        && let Ok(files) = codec::decode::<Vec<Digest>>(value)
+        && files.len() <= WHOLE_FILES_MAX
+    {
+        manifest.whole_files = files;
     }
     manifest.large_fleet |= number == LARGE_FLEET;
 }

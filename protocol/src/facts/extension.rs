@@ -48,6 +48,7 @@
 //! | 43 | manifest | [`CHANGES`]: it may change data | may be ignored |
 //! | 44 | manifest | [`LARGE_FLEET`]: its fleet is too large for agents that ignore this | may be ignored |
 //! | 45 | manifest | [`EARLIER_DELTAS`]: the deltas for machines that have missed releases | may be ignored |
+//! | 46 | manifest | [`WHOLE_FILES`]: the files that travel as one blob each | may be ignored |
 //!
 //! **To add a field** to a statement, or to the plan in a manifest: give it the next number here; give the statement's
 //! type a field with `#[wincode(skip)]`; write and read it in `extending.rs`. An
@@ -100,6 +101,7 @@ pub const BY_OLD: u16 = 42;
 pub const CHANGES: u16 = 43;
 pub const LARGE_FLEET: u16 = 44;
 pub const EARLIER_DELTAS: u16 = 45;
+pub const WHOLE_FILES: u16 = 46;
 
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
 pub struct Extension {

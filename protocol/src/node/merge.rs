@@ -18,7 +18,7 @@ use crate::trust::manifest::Manifest;
 use crate::trust::pin::Pin;
 
 /// Without a build for the platform, the manifest stays as it is, and staging refuses it.
-fn own_build(manifest: &Arc<Manifest>, platform: &str) -> Arc<Manifest> {
+pub(super) fn own_build(manifest: &Arc<Manifest>, platform: &str) -> Arc<Manifest> {
     let own = manifest.builds.as_ref().and_then(|_| manifest.for_platform(platform));
     own.map_or_else(|| Arc::clone(manifest), Arc::new)
 }

@@ -13,8 +13,8 @@ use crate::digest::Digest;
 /// hashes take 1/2048 of the blob's size.
 pub const PIECE_BYTES: u32 = 64 * 1024;
 
-/// Keeps the piece hashes within 2 MiB.
-pub const BLOB_BYTES_MAX: u64 = 4 << 30;
+/// Keeps the set of a blob's pieces within one message, and their hashes within 15 MiB.
+pub const BLOB_BYTES_MAX: u64 = 30 << 30;
 
 const _: () = assert!(PIECE_BYTES.is_power_of_two() && PIECE_BYTES as usize >= blake3::CHUNK_LEN);
 const _: () = assert!(BLOB_BYTES_MAX / PIECE_BYTES as u64 <= u32::MAX as u64);
@@ -24,7 +24,7 @@ const _: () = assert!(BLOB_BYTES_MAX / PIECE_BYTES as u64 <= u32::MAX as u64);
 pub const fn piece_count(bytes: u64) -> u32 {
     let bytes = if bytes > BLOB_BYTES_MAX { BLOB_BYTES_MAX } else { bytes };
     let pieces = bytes.div_ceil(PIECE_BYTES as u64);
-    #[allow(clippy::cast_possible_truncation, reason = "at most BLOB_BYTES_MAX / PIECE_BYTES = 65,536")]
+    #[allow(clippy::cast_possible_truncation, reason = "at most BLOB_BYTES_MAX / PIECE_BYTES = 491,520")]
     let pieces = pieces as u32;
     if pieces == 0 { 1 } else { pieces }
 }

@@ -29,7 +29,7 @@ use crate::identity::NodeId;
 /// The version that this file writes, and the only one it reads.
 pub const VERSION: u8 = 1;
 
-/// Bytes of a message that carries no piece, at most.
+/// Bytes of a message that carries neither a piece nor a set of them, at most.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// Bytes of any message, at most: a piece and its header.
@@ -44,7 +44,7 @@ pub const PIECES_NAMED_MAX: usize = 256;
 pub const HASHES_PER_PAGE: usize = 480;
 
 const _: () = assert!(HASHES_PER_PAGE * 32 + 64 <= MESSAGE_BYTES_MAX);
-const _: () = assert!((BLOB_BYTES_MAX / PIECE_BYTES as u64).div_ceil(8) + 512 <= MESSAGE_BYTES_MAX as u64);
+const _: () = assert!((BLOB_BYTES_MAX / PIECE_BYTES as u64).div_ceil(8) + 512 <= FRAME_BYTES_MAX as u64);
 
 /// From the asker to the holder.
 #[derive(Clone, Debug, PartialEq, Eq, SchemaRead, SchemaWrite)]
@@ -296,10 +296,11 @@ impl Answer {
                 Err(WireError::Bound("groups"))
             }
             Self::Piece { .. } | Self::Group { .. } => Ok(()),
-            _ if bytes > MESSAGE_BYTES_MAX => Err(WireError::Length(bytes)),
             Self::Have(have) if have.bytes > BLOB_BYTES_MAX => Err(WireError::Bound("size")),
             Self::Have(have) if have.peers.len() > PEERS_NAMED_MAX => Err(WireError::Bound("peers")),
             Self::Have(have) if have.pieces().is_none() => Err(WireError::Bound("pieces")),
+            Self::Have(_) => Ok(()),
+            _ if bytes > MESSAGE_BYTES_MAX => Err(WireError::Length(bytes)),
             Self::Hashes { values, .. } if values.is_empty() || values.len() > HASHES_PER_PAGE => {
                 Err(WireError::Bound("values"))
             }

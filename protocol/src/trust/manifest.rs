@@ -200,6 +200,10 @@ pub struct Manifest {
     #[wincode(skip)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_deltas: Vec<DeltaLink>,
+    /// The digests of its large files that hardly compress. A machine that lacks such a file fetches it as one blob.
+    #[wincode(skip)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub whole_files: Vec<Digest>,
 }
 
 /// What a release may leave behind when a machine goes back from it.

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::health::HealthNumbers;
-use groundswell_protocol::facts::{Ballot, BallotValue, Failure, SkipReason, Statement, Vote, VoteState};
+use groundswell_protocol::facts::{
+    Ballot, BallotValue, Failure, SignedFact, SkipReason, Statement, Vote, VoteState,
+};
 use groundswell_protocol::node::event::{Hold, Stage};
 use groundswell_protocol::node::record::Ending;
 use groundswell_protocol::node::status::Signing;
@@ -116,6 +118,29 @@ fn a_machine_takes_the_chain_that_the_manifest_lists_and_chunks_at_once_if_that_
     assert_eq!((from, over), (tree(FIRST), vec![(tree("1.0"), 100), (tree("2.0"), 200)]));
     let outcome = Err(DriverError::Unreachable("it is gone".to_owned()));
     assert_eq!(recipe(&mut fleet, Input::Stored { rollout, outcome }), Some(Recipe::Chunks));
+}
+
+#[test]
+fn only_a_release_that_would_be_accepted_may_be_fetched_before_it_is_published() {
+    let mut fleet = ready(3);
+    let upcoming = |fleet: &Fleet, fact: &SignedFact| {
+        fleet.machines[1].node.as_ref().unwrap().upcoming_work(fact).map(|(work, _)| work)
+    };
+    let (rollout, fact) = fleet.release(2, "2.0");
+    let early = upcoming(&fleet, &fact).unwrap();
+    assert_eq!(fleet.rollout(1, rollout), None);
+    assert_eq!(upcoming(&fleet, &SignedFact { signatures: Vec::new().into(), ..fact.clone() }), None);
+    let foreign =
+        Manifest { component: ComponentName::new("other").unwrap(), ..fleet.fixtures.manifest(1, "1.0") };
+    let (_, foreign) = fleet.sign(foreign);
+    assert_eq!(upcoming(&fleet, &foreign), None);
+
+    let effects = fleet.input(1, Input::Submitted(fact.clone())).unwrap().list;
+    assert!(effects.iter().any(|effect| matches!(effect, Effect::Fetch { work, .. } if *work == early)));
+    assert_eq!(upcoming(&fleet, &fact), None);
+    assert!(fleet.run_until(MINUTE.times(5), |fleet| fleet.all_at(rollout, Stage::Confirmed)));
+    let (_, older) = fleet.release(1, "1.0");
+    assert_eq!(upcoming(&fleet, &older), None);
 }
 
 #[test]

@@ -42,6 +42,7 @@ pub mod space;
 pub mod tar;
 #[cfg(test)]
 mod tests;
+pub mod upcoming;
 mod wire;
 
 pub use self::caller::{AnswerStream, Answers, Caller, Reply, Transport};

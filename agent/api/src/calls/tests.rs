@@ -52,6 +52,9 @@ fn requests_have_the_json_that_released_agents_read() {
         r#"{"call":"direct","order":{"vacate":{"component":"web"}}}"#,
     );
     assert_json(&request::Blobs { digests: vec![DIGEST] }, r#"{"call":"blobs","digests":["DIGEST"]}"#);
+    assert_json(&upcoming::Upcoming { manifest: Vec::new() }, r#"{"call":"upcoming"}"#);
+    let hashes = upcoming::FileHashes { file: DIGEST, values: Vec::new() };
+    assert_json(&hashes, r#"{"call":"file_hashes","file":"DIGEST"}"#);
     assert_json(&request::Outcome { rollout }, r#"{"call":"outcome","rollout":"DIGEST"}"#);
     assert_json(
         &crate::jury::ViewRequest { rollout, known: vec![DIGEST] },

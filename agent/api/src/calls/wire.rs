@@ -49,6 +49,10 @@ pub enum Call {
         tree: Digest,
         known: Option<usize>,
     },
+    Upcoming,
+    FileHashes {
+        file: Digest,
+    },
     Outcome {
         rollout: RolloutId,
     },

@@ -9,6 +9,7 @@ use futures::TryStreamExt;
 use groundswell_http::Body;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_release::compression::{Level, compress, is_compressible};
 use hyper::Method;
 use hyper::header::CONTENT_LENGTH;
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf, Take};
@@ -19,7 +20,6 @@ use super::{
     json_request, read_body, request,
 };
 use crate::batch;
-use crate::compression::{Level, compress, is_compressible};
 use crate::messages::{DIGESTS_MAX, DigestList, EgressRequest, MissingAnswer};
 
 /// A delta of gigabytes is one request, which must outlast an uplink of 1 Mbit/s.

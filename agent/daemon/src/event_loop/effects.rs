@@ -1,8 +1,9 @@
 //! From the core to the parts: hands each effect to the part that performs it.
 
 use groundswell_api::versions::{CleanReport, CleanRequest};
+use groundswell_components::file_access;
 use groundswell_components::jobs::CheckRequest;
-use groundswell_protocol::facts::RolloutId;
+use groundswell_protocol::facts::{RolloutId, SignedFact};
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Event, Work};
 use groundswell_protocol::recording::{Effect, Effects};
@@ -16,7 +17,7 @@ use crate::node::find_manifest;
 use crate::replicas;
 use crate::reporting::needs_snapshot;
 use crate::retention::InUse;
-use crate::staging::{FetchResult, StageJob};
+use crate::staging::{FetchOrder, FetchResult, StageJob};
 
 impl Agent {
     /// Performs the effects of one input, and reports the fetches that end at once.
@@ -144,10 +145,34 @@ impl Agent {
             self.uplink.update_site(&self.node);
         }
         let site = || self.node.site_tree(work.rollout);
-        let access = self.components.file_access(&self.node, work);
-        let ended = self.staging.fetcher.fetch(work, access, self.node.lane_of(work.rollout), &holders, site);
+        // A hub keeps only chunks for its devices.
+        let manifest =
+            find_manifest(&self.node, &work.component, work.rollout).filter(|_| self.device.is_none());
+        let order = FetchOrder {
+            work: work.clone(),
+            access: self.components.file_access(&self.node, work),
+            lane: self.node.lane_of(work.rollout),
+            whole_files: manifest.map(|manifest| manifest.whole_files.clone()).unwrap_or_default(),
+        };
+        let ended = self.staging.fetcher.fetch(order, &holders, site);
         self.keep_device_links();
         ended
+    }
+
+    /// Fetches a release while it is being uploaded to `holder`. A metered line waits until it is certain to be needed.
+    pub(super) fn fetch_early(&mut self, signed: &SignedFact, holder: NodeId) {
+        if self.uplink.schedule.is_metered() || self.process.is_drill {
+            return;
+        }
+        let Some((work, manifest)) = self.node.upcoming_work(signed) else { return };
+        let Some(settings) = self.config.component(&work.component) else { return };
+        let order = FetchOrder {
+            work,
+            access: file_access::of_release(manifest.definition.as_deref(), &settings),
+            lane: manifest.plan.lane,
+            whole_files: manifest.whole_files.clone(),
+        };
+        self.staging.fetcher.fetch_early(order, holder);
     }
 
     fn choose_holders(&self, work: &Work, mut holders: Vec<NodeId>) -> Result<Vec<NodeId>, DriverError> {
@@ -223,7 +248,7 @@ impl Agent {
     pub(super) fn clean(&mut self, request: CleanRequest, responder: Option<Responder<CleanReport>>) {
         self.update_hub();
         if request.versions == Some(0) && !request.dry_run {
-            self.staging.fetcher.packs.give_way();
+            self.staging.fetcher.give_way();
         }
         let in_use = InUse {
             in_progress: self.staging.in_progress(),

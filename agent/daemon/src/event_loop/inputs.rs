@@ -17,7 +17,7 @@ use groundswell_units::clock::unix_seconds;
 use super::Agent;
 use crate::circumstances;
 use crate::devices::{Device, DeviceEvent, take_check_in_answer};
-use crate::staging::{Built, FetchResult, Staged, StagingError};
+use crate::staging::{Built, FetchResult, Staged, StagingError, Surroundings};
 
 impl Agent {
     /// Passes an input to the core and performs its effects.
@@ -339,10 +339,12 @@ impl Agent {
         self.update_capacity();
         self.uplink.update_site(&self.node);
 
-        // A hub keeps the deltas for its devices, which are often cut off.
-        let is_done = |rollout| self.device.is_none() && self.node.is_done(rollout);
-        let has_link = !self.links.peers.linked().is_empty();
-        let stalled = self.staging.fetcher.fail_stalled(has_link, is_done);
+        self.staging.fetcher.review_upcoming(|rollout| self.node.standing(rollout).is_some());
+        let stalled = self.staging.fetcher.review_stalls(&Surroundings {
+            has_link: !self.links.peers.linked().is_empty(),
+            is_device: self.device.is_some(),
+            linked_members: self.links.peers.linked_members(),
+        });
         self.report_fetches(stalled);
         for component in self.components.switching() {
             self.feed(Input::Switching(component));

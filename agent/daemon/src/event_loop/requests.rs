@@ -73,6 +73,7 @@ impl Agent {
                 let ended = self.staging.fetcher.uploaded(blobs);
                 self.report_fetches(ended);
             }
+            Request::Upcoming { manifest, holder } => self.fetch_early(&manifest, holder),
             Request::Import(rollouts, answer) => {
                 let are_done = rollouts.iter().all(|rollout| self.node.is_done(*rollout));
                 if are_done {

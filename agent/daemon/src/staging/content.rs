@@ -1,6 +1,6 @@
 //! Where the files of releases are: blobs in the store, built versions in slots, and the rest with peers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use groundswell_config::TransferConfig;
@@ -113,6 +113,27 @@ impl Content {
         Ok(missing)
     }
 
+    /// Returns those of `files` that are better fetched whole than as these missing `chunks`, each with its size. Also
+    /// returns the size of the chunks that are in none of them.
+    pub(super) fn files_to_fetch_whole(
+        &self,
+        files: &[Digest],
+        chunks: &[(Digest, u64)],
+    ) -> (Vec<(Digest, u64)>, u64) {
+        let mut missing_bytes: BTreeMap<Digest, u64> = BTreeMap::new();
+        for (chunk, bytes) in chunks {
+            if let Some(file) = self.store.file_of(chunk) {
+                *missing_bytes.entry(file).or_default() += bytes;
+            }
+        }
+        missing_bytes
+            .retain(|file, bytes| files.contains(file) && self.store.is_worth_fetching_whole(file, *bytes));
+        let whole =
+            missing_bytes.keys().filter_map(|file| Some((*file, self.store.assembled_pieces(file)?.0)));
+        let chunk_bytes: u64 = chunks.iter().map(|(_, bytes)| bytes).sum();
+        (whole.collect(), chunk_bytes - missing_bytes.values().sum::<u64>())
+    }
+
     /// Returns the chunks that the tree's own slot has lost, and that no other slot has.
     pub(super) fn lost_chunks(&self, work: &Work) -> Result<Vec<(Digest, u64)>, StagingError> {
         let lost = self.component(work)?.lost_chunks(&work.tree)?;
@@ -142,12 +163,12 @@ fn free_space_and_fail(component: Component, error: StageError) -> StagingError 
     error.into()
 }
 
-/// Lets the transfer find the chunks and indexes of installed versions.
+/// Lets the transfer find the chunks, indexes and large files of installed versions.
 struct SlotContent(Arc<Slots>);
 
 impl ContentLocator for SlotContent {
     fn locate(&self, digest: &Digest) -> Option<ContentLocation> {
-        let location = self.0.locate_blob(digest)?;
+        let Some(location) = self.0.locate_blob(digest) else { return self.0.locate_file(digest) };
         Some(ContentLocation {
             path: location.path,
             offset: location.offset,

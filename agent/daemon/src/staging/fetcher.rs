@@ -1,42 +1,31 @@
 //! Fetch jobs: request from the transfer the blobs that a rollout's recipe needs and this node lacks.
 //!
-//! Deltas are one blob or a few. Chunks take two rounds: the tree's index, then the chunks that are in neither a slot
-//! nor the store. Those come in packs as far as they can. A job ends with a result for the core, or is cancelled.
-//!
-//! A chain with earlier deltas takes two rounds as well. The first gets a blob that every holder of the release has. So
-//! in the second, holders have been found, and a delta that they all deny is gone.
+//! A [`Job`] ends with a result for the core, or is cancelled. One may begin early, while its release is being uploaded.
+//! The core knows nothing of it until it asks for the same work.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use groundswell_api::messages::{FetchMethod, MissingView, SHORTAGES_SHOWN, TransferView};
-use groundswell_network::transfer::{DownloadProgress, FetchError, Transfer, TransferEvent, Want};
+use groundswell_api::calls::upcoming::ABANDONED_AFTER;
+use groundswell_api::messages::{FetchMethod, MissingView, TransferView};
+use groundswell_network::transfer::{FetchError, TransferEvent};
+use groundswell_protocol::bounds::HOLDERS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
 use groundswell_protocol::node::{DriverError, Recipe, Work};
 use groundswell_protocol::transfer::site_tree::SiteTree;
-use groundswell_protocol::trust::lane::Lane;
-use groundswell_storage::LARGE_BYTES;
-use groundswell_storage::slots::FileAccess;
-use groundswell_storage::store::blobs::BlobStore;
-use groundswell_units::formatting::bytes as size;
 
 use super::choice::{BandwidthMeter, Choices};
+use super::job::{FetchOrder, Job, Packing, SHORT_STALL, lacking_bytes, named_blobs};
 use super::packs::{PACKED_BYTES_MIN, PackFetch, PackJob, Packs};
-use super::wanted::WantedBlobs;
 use super::{Content, StagingError};
 
 /// The largest index that is fetched. It is enough for about half a million files.
 const INDEX_BYTES_MAX: u64 = 64 << 20;
-/// How long fetching a chain of deltas may go without progress.
-const DELTA_CHAIN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The index shows whether chunks are cheaper than a chain. It is fetched for that if it adds at most this part.
-const INDEX_DIVISOR: u64 = 8;
-/// Packs are taken to have this part of their chunks' size.
-const PACKED_DIVISOR: u64 = 2;
+/// How long the blobs of a release that was not published wait for another attempt. Its upload waits as long.
+const UNPUBLISHED_KEPT_FOR: Duration = Duration::from_secs(3_600);
 
 const EARLIER_DELTA_IS_GONE: &str = "no peer has the delta of an earlier release";
 
@@ -46,11 +35,28 @@ pub(crate) struct FetchResult {
     pub(crate) outcome: Result<(), StagingError>,
 }
 
+/// A release that is being uploaded to another machine.
+struct Upcoming {
+    work: Work,
+    heard_at: Instant,
+    /// Its publisher has left, so its job was cancelled.
+    is_abandoned: bool,
+}
+
+/// What the event loop knows of the links.
+pub(crate) struct Surroundings {
+    pub(crate) has_link: bool,
+    pub(crate) is_device: bool,
+    pub(crate) linked_members: Vec<NodeId>,
+}
+
 /// All fetch jobs.
 pub(crate) struct Fetcher {
     content: Content,
     pub(crate) packs: Packs,
     jobs: BTreeMap<RolloutId, Job>,
+    /// At most one for each component.
+    upcoming: BTreeMap<RolloutId, Upcoming>,
     pub(super) choices: Choices,
     pub(super) bandwidth: BandwidthMeter,
 }
@@ -61,6 +67,7 @@ impl Fetcher {
             content,
             packs,
             jobs: BTreeMap::new(),
+            upcoming: BTreeMap::new(),
             choices: Choices::default(),
             bandwidth: BandwidthMeter::default(),
         }
@@ -70,39 +77,94 @@ impl Fetcher {
     /// Only a new job calls `site`, which scans the census.
     pub(crate) fn fetch(
         &mut self,
-        work: &Work,
-        access: FileAccess,
-        lane: Lane,
+        order: FetchOrder,
         holders: &[NodeId],
         site: impl FnOnce() -> Option<SiteTree>,
     ) -> Option<FetchResult> {
-        if let Some(job) = self.jobs.get_mut(&work.rollout)
-            && job.work == *work
+        let rollout = order.work.rollout;
+        self.upcoming.remove(&rollout);
+        if let Some(job) = self.jobs.get_mut(&rollout)
+            && job.work == order.work
         {
             if job.holders.is_empty() {
                 job.began = Instant::now();
             }
-            holders.clone_into(&mut job.holders);
-            if let Packing::Running(fetch) = &job.packing {
-                fetch.set_holders(holders);
-            }
-            job.request(&self.content.transfer, job.missing.requested(), lane);
+            job.set_holders(holders.to_vec());
+            job.request(&self.content.transfer, job.missing.requested(), order.lane);
             return None;
         }
+        self.start(order, holders.to_vec(), site(), false)
+    }
 
-        if work.recipe == Recipe::Chunks && work.index_bytes > INDEX_BYTES_MAX {
-            let why =
-                format!("the tree's index has {} bytes, which exceeds this agent's limit", work.index_bytes);
-            return Some(self.fail(work.rollout, DriverError::BadBytes(why).into()));
+    /// Begins to fetch a release that is being uploaded to `holder`, or notes that the upload goes on.
+    pub(crate) fn fetch_early(&mut self, order: FetchOrder, holder: NodeId) {
+        let work = order.work.clone();
+        if let Some(upcoming) = self.upcoming.get_mut(&work.rollout).filter(|known| !known.is_abandoned) {
+            upcoming.heard_at = Instant::now();
+            return;
+        }
+        self.forget_upcoming(|other| other.work.component == work.component);
+        tracing::info!(rollout = work.rollout.0.short(), "Fetching {} during its upload.", work.component);
+        self.upcoming.insert(work.rollout, Upcoming { work, heard_at: Instant::now(), is_abandoned: false });
+        // If it fails, the core will hear why when it asks for the same.
+        let _ = self.start(order, vec![holder], None, true);
+    }
+
+    /// Cancels the jobs of the upcoming releases that are `unwanted`, and lets a clean-up have their blobs.
+    fn forget_upcoming(&mut self, unwanted: impl Fn(&Upcoming) -> bool) {
+        let forgotten: Vec<_> = self.upcoming.extract_if(.., |_, upcoming| unwanted(upcoming)).collect();
+        for (rollout, _) in forgotten {
+            self.cancel(rollout);
+        }
+    }
+
+    /// Ends early jobs whose publisher has left, and those that the core does not want although it `knows` the release.
+    pub(crate) fn review_upcoming(&mut self, knows: impl Fn(RolloutId) -> bool) {
+        self.forget_upcoming(|upcoming| {
+            knows(upcoming.work.rollout) || upcoming.heard_at.elapsed() >= UNPUBLISHED_KEPT_FOR
+        });
+        let mut abandoned = Vec::new();
+        for (rollout, upcoming) in &mut self.upcoming {
+            if !upcoming.is_abandoned && upcoming.heard_at.elapsed() >= ABANDONED_AFTER {
+                upcoming.is_abandoned = true;
+                abandoned.push(*rollout);
+                tracing::warn!(
+                    rollout = rollout.0.short(),
+                    "The upload of {} has stopped, and nothing was published. What has arrived stays for an hour.",
+                    upcoming.work.component
+                );
+            }
+        }
+        for rollout in abandoned {
+            self.cancel(rollout);
+        }
+    }
+
+    /// Lets the next clean-up remove what is only kept for other machines, or for another attempt to publish.
+    pub(crate) fn give_way(&mut self) {
+        self.packs.give_way();
+        self.forget_upcoming(|upcoming| upcoming.is_abandoned);
+    }
+
+    fn start(
+        &mut self,
+        order: FetchOrder,
+        holders: Vec<NodeId>,
+        site: Option<SiteTree>,
+        is_early: bool,
+    ) -> Option<FetchResult> {
+        let Work { rollout, index_bytes, .. } = order.work;
+        if order.work.recipe == Recipe::Chunks && index_bytes > INDEX_BYTES_MAX {
+            let why = format!("the tree's index has {index_bytes} bytes, which exceeds this agent's limit");
+            return Some(self.fail(rollout, DriverError::BadBytes(why).into()));
         }
 
-        self.cancel(work.rollout);
-        let mut job = Job::new(work.clone(), access, lane, holders.to_vec(), site().map(Arc::new));
-        if !job.is_in_slot(&self.content) {
-            job.start_round(first_round(work, &self.content.store), &self.content.store);
-        }
-        self.jobs.insert(work.rollout, job);
-        self.advance(work.rollout)
+        self.cancel(rollout);
+        let mut job = Job::new(order, holders, site.map(Arc::new), &self.content);
+        job.is_early = is_early;
+        job.was_held_back = is_early;
+        self.jobs.insert(rollout, job);
+        self.advance(rollout)
     }
 
     /// Handles an event of the transfer, and returns the jobs that it ends.
@@ -171,7 +233,11 @@ impl Fetcher {
     /// Ends a job without a result. Blobs already fetched stay in the store until the next clean-up.
     pub(crate) fn cancel(&mut self, rollout: RolloutId) {
         let Some(job) = self.jobs.remove(&rollout) else { return };
-        let mut blobs: Vec<Digest> = job.missing.requested().iter().map(|want| want.blob).collect();
+        self.stop_fetching(job.missing.requested().iter().map(|want| want.blob).collect());
+    }
+
+    /// Cancels those of the blobs that no job has requested.
+    fn stop_fetching(&self, mut blobs: Vec<Digest>) {
         blobs.retain(|blob| !self.jobs.values().any(|other| other.missing.is_requested(blob)));
         if self.content.transfer.cancel(blobs).is_err() {
             tracing::debug!("Transfer queue full; could not cancel a fetch.");
@@ -191,8 +257,7 @@ impl Fetcher {
         }
 
         if outcome.is_ok() && !job.was_held_back {
-            self.bandwidth
-                .record_fetch(job.bytes.saturating_sub(job.packing.saved_bytes()), job.began.elapsed());
+            self.bandwidth.record_fetch(job.transferred_bytes(), job.began.elapsed());
         }
         self.jobs.remove(&rollout);
         Some(FetchResult { rollout, outcome })
@@ -229,6 +294,7 @@ impl Fetcher {
             chunks: job.missing.all().collect(),
             lane: job.lane,
             site: job.site.clone(),
+            is_early: job.is_early,
         };
         Packing::Running(PackFetch::start(self.packs.clone(), wanted, job.holders.clone()))
     }
@@ -250,38 +316,48 @@ impl Fetcher {
         resumed.into_iter().filter_map(|rollout| self.advance(rollout)).collect()
     }
 
-    /// Polls progress and fails stalled delta chains: the holders of older deltas may be gone, and chunks will do. A
-    /// release's own delta is with its publisher, so it times out only if it is large and the rollout `is_done`.
-    ///
-    /// Time without a link does not count, since chunks would not come either.
-    pub(crate) fn fail_stalled(
-        &mut self,
-        has_link: bool,
-        is_done: impl Fn(RolloutId) -> bool,
-    ) -> Vec<FetchResult> {
-        let now = Instant::now();
-        let downloads = self.content.transfer.progress();
-        for job in self.jobs.values_mut() {
-            job.poll(&self.content.transfer, &downloads, now);
-            if !has_link {
-                job.last_progress_at = now;
+    /// Polls progress. A job that has stalled asks more machines, and then takes another way to the same files.
+    pub(crate) fn review_stalls(&mut self, surroundings: &Surroundings) -> Vec<FetchResult> {
+        let Surroundings { has_link, is_device, linked_members } = surroundings;
+        let Content { store, transfer, .. } = self.content.clone();
+        let downloads = transfer.progress();
+        let mut given_up = Vec::new();
+        for (rollout, job) in &mut self.jobs {
+            job.poll(&transfer, &downloads, *has_link);
+            // A device's holders follow from its budget.
+            if job.stalled_for() >= SHORT_STALL && !is_device {
+                // Those that have voted may be gone, and a publisher may have supplied another machine.
+                let mut holders = job.holders.clone();
+                holders.extend(linked_members.iter().filter(|member| !job.holders.contains(member)));
+                holders.truncate(HOLDERS_MAX);
+                job.set_holders(holders);
+                job.look_for_chunks(&store);
+                job.request(&transfer, job.missing.requested(), job.lane);
+            }
+            let files = job.give_up_stalled_files();
+            if !files.is_empty() {
+                tracing::info!(
+                    rollout = rollout.0.short(),
+                    "Fetching chunks, since no peer serves the whole files."
+                );
+                given_up.push((*rollout, files));
             }
         }
 
-        let stalled = self.rollouts_where(|job| {
-            let may_be_gone = job.work.recipe.has_earlier_deltas()
-                || (job.awaits_large_delta() && is_done(job.work.rollout));
-            may_be_gone && now - job.last_progress_at >= DELTA_CHAIN_TIMEOUT
-        });
+        let mut ended = Vec::new();
+        for (rollout, files) in given_up {
+            self.stop_fetching(files);
+            ended.extend(self.advance(rollout));
+        }
+        let stalled = self.rollouts_where(|job| job.has_lost_deltas(&store, *is_device));
         let error = DriverError::Unreachable("nothing of its deltas arrives".to_owned());
-        let mut ended: Vec<_> =
-            stalled.into_iter().map(|rollout| self.give_up_deltas(rollout, error.clone().into())).collect();
+        ended.extend(stalled.into_iter().map(|rollout| self.give_up_deltas(rollout, error.clone().into())));
         // A job may wait behind one that has been cancelled.
         ended.extend(self.resume_after_packs());
         ended
     }
 
-    /// Returns the rollouts that had made progress, or waited for a higher lane, at the last [`Self::fail_stalled`].
+    /// Returns the rollouts that had made progress, or waited for a higher lane, at the last [`Self::review_stalls`].
     pub(crate) fn receiving(&self) -> Vec<RolloutId> {
         self.rollouts_where(|job| job.is_receiving)
     }
@@ -295,7 +371,7 @@ impl Fetcher {
         let downloads = self.content.transfer.progress();
         let shortages = self.content.transfer.shortages().into_iter();
         let shortages: Vec<_> = shortages.map(|(blob, shortage)| MissingView { blob, shortage }).collect();
-        self.jobs.values().map(|job| job.view(&downloads, &shortages)).collect()
+        self.jobs.values().filter(|job| !job.is_early).map(|job| job.view(&downloads, &shortages)).collect()
     }
 
     /// Returns how many bytes the store lacks of the recipe's deltas, or of its index.
@@ -309,7 +385,9 @@ impl Fetcher {
 
     /// Returns how much a running job still needs, as far as it knows.
     pub(crate) fn bytes_left(&self, rollout: RolloutId) -> Option<u64> {
-        self.jobs.get(&rollout).map(|job| job.bytes - job.done_bytes(&self.content.transfer.progress()))
+        self.jobs
+            .get(&rollout)
+            .map(|job| job.total_bytes() - job.done_bytes(&self.content.transfer.progress()))
     }
 
     pub(crate) fn holders(&self, rollout: RolloutId) -> &[NodeId] {
@@ -317,235 +395,6 @@ impl Fetcher {
     }
 
     pub(super) fn works(&self) -> impl Iterator<Item = &Work> {
-        self.jobs.values().map(|job| &job.work)
+        self.jobs.values().map(|job| &job.work).chain(self.upcoming.values().map(|upcoming| &upcoming.work))
     }
-}
-
-/// How far a job is with fetching its chunks in packs. It requests none of them singly until that is over.
-enum Packing {
-    /// It fetches deltas, or the index.
-    Undecided,
-    /// The packs of another job bring some of its chunks.
-    Behind(RolloutId),
-    Running(PackFetch),
-    Over {
-        saved_bytes: u64,
-    },
-}
-
-impl Packing {
-    fn is_running(&self) -> bool {
-        matches!(self, Self::Running(fetch) if !fetch.is_over())
-    }
-
-    fn saved_bytes(&self) -> u64 {
-        match self {
-            Self::Undecided | Self::Behind(_) => 0,
-            Self::Running(fetch) => fetch.saved_bytes(),
-            Self::Over { saved_bytes } => *saved_bytes,
-        }
-    }
-}
-
-/// One rollout's fetch.
-struct Job {
-    work: Work,
-    access: FileAccess,
-    lane: Lane,
-    holders: Vec<NodeId>,
-    site: Option<Arc<SiteTree>>,
-    /// When the job first had a holder to ask.
-    began: Instant,
-    missing: WantedBlobs,
-    packing: Packing,
-    /// Total size of the blobs wanted in all rounds so far.
-    bytes: u64,
-    /// The round of chunks, or of a chain's deltas, has begun.
-    is_in_second_round: bool,
-    /// Free space was checked for this round.
-    space_checked: bool,
-    /// How much had arrived at the last poll.
-    received_bytes: u64,
-    last_progress_at: Instant,
-    /// The last poll saw progress, or that it waits for a higher lane.
-    is_receiving: bool,
-    /// It has waited for a higher lane, so its duration says nothing about the bandwidth.
-    was_held_back: bool,
-}
-
-impl Job {
-    fn new(
-        work: Work,
-        access: FileAccess,
-        lane: Lane,
-        holders: Vec<NodeId>,
-        site: Option<Arc<SiteTree>>,
-    ) -> Self {
-        Self {
-            work,
-            access,
-            lane,
-            holders,
-            site,
-            began: Instant::now(),
-            missing: WantedBlobs::default(),
-            packing: Packing::Undecided,
-            bytes: 0,
-            is_in_second_round: false,
-            space_checked: false,
-            received_bytes: 0,
-            last_progress_at: Instant::now(),
-            is_receiving: false,
-            was_held_back: false,
-        }
-    }
-
-    fn request(&self, transfer: &Transfer, wants: Vec<Want>, lane: Lane) {
-        if wants.is_empty() {
-            return;
-        }
-        if transfer.fetch_with_site(wants, self.holders.clone(), lane, self.site.clone()).is_err() {
-            tracing::debug!("Transfer queue full; will retry.");
-        }
-    }
-
-    fn start_round(&mut self, blobs: Vec<(Digest, u64)>, store: &BlobStore) {
-        self.missing = WantedBlobs::new(blobs.into_iter().filter(|(blob, _)| !store.is_complete(blob)));
-        if self.site.is_some() {
-            self.missing.request_in_order();
-        }
-        self.bytes = self.bytes.saturating_add(self.missing.bytes());
-        self.space_checked = false;
-    }
-
-    fn has_finished_first_round(&self) -> bool {
-        !self.is_in_second_round && self.missing.is_empty()
-    }
-
-    fn fetches_chunks(&self) -> bool {
-        self.is_in_second_round && self.work.recipe == Recipe::Chunks
-    }
-
-    fn awaits_earlier_delta(&self, blob: &Digest) -> bool {
-        let Recipe::Deltas { steps, .. } = &self.work.recipe else { return false };
-        self.missing.is_requested(blob) && steps.iter().any(|step| step.is_earlier && step.blob == *blob)
-    }
-
-    /// Compares a chain with chunks, if the first round has brought the index. A file that every release replaces is in
-    /// each delta, and only once among the chunks.
-    fn why_chunks_are_cheaper(&self, content: &Content, packs: &Packs) -> Option<String> {
-        if !self.has_finished_first_round() || !self.work.recipe.has_earlier_deltas() {
-            return None;
-        }
-        let chunk_bytes = lacking_bytes(&content.chunks_outside_slots(&self.work.tree)?, &content.store);
-        let divisor = if packs.are_of_use(&self.work, chunk_bytes) { PACKED_DIVISOR } else { 1 };
-        let delta_bytes = lacking_bytes(&named_blobs(&self.work), &content.store);
-        (chunk_bytes / divisor < delta_bytes).then(|| {
-            format!("they have {}, and the deltas from its version {}", size(chunk_bytes), size(delta_bytes))
-        })
-    }
-
-    /// Goes on to the second round once the first is over, and checks for space before the first byte of each.
-    fn prepare_round(&mut self, content: &Content) -> Result<(), StagingError> {
-        if self.has_finished_first_round() && !self.is_in_slot(content) {
-            self.is_in_second_round = true;
-            if self.work.recipe == Recipe::Chunks {
-                self.start_round(content.reserve_missing_chunks(&self.work, self.access)?, &content.store);
-                self.space_checked = true;
-            } else if self.work.recipe.has_earlier_deltas() {
-                self.start_round(named_blobs(&self.work), &content.store);
-            }
-        }
-        if !self.missing.is_empty() && !self.space_checked {
-            self.space_checked = true;
-            content.check_space(&self.work, self.missing.bytes())?;
-        }
-        Ok(())
-    }
-
-    /// Notes the progress since the last poll, and asks again if there was none.
-    fn poll(&mut self, transfer: &Transfer, downloads: &[DownloadProgress], now: Instant) {
-        let received = self.done_bytes(downloads);
-        let is_held_back = transfer.holds_back(self.lane) || matches!(self.packing, Packing::Behind(_));
-        self.was_held_back |= is_held_back;
-        self.is_receiving = received > self.received_bytes || is_held_back;
-        if received != self.received_bytes || is_held_back {
-            self.received_bytes = received;
-            self.last_progress_at = now;
-        } else {
-            // The last request may have met a full queue.
-            self.request(transfer, self.missing.requested(), self.lane);
-        }
-    }
-
-    fn is_in_slot(&self, content: &Content) -> bool {
-        content.component(&self.work).is_ok_and(|component| component.has(&self.work.tree))
-    }
-
-    /// Whether nothing has arrived of a large delta. An outage halfway is no reason to give one up.
-    fn awaits_large_delta(&self) -> bool {
-        matches!(self.work.recipe, Recipe::Deltas { .. })
-            && self.bytes >= LARGE_BYTES
-            && self.received_bytes == 0
-    }
-
-    /// Returns the bytes received, including those of partial blobs.
-    fn done_bytes(&self, downloads: &[DownloadProgress]) -> u64 {
-        let complete = self.bytes.saturating_sub(self.missing.bytes());
-        let own = downloads.iter().filter(|download| self.is_requested(&download.blob));
-        let partial: u64 = own.map(|download| download.done_bytes).sum();
-        (complete + partial).min(self.bytes)
-    }
-
-    fn is_requested(&self, blob: &Digest) -> bool {
-        match &self.packing {
-            Packing::Running(fetch) => fetch.is_requested(blob),
-            _ => self.missing.is_requested(blob),
-        }
-    }
-
-    fn view(&self, downloads: &[DownloadProgress], shortages: &[MissingView]) -> TransferView {
-        let own_downloads = downloads.iter().filter(|download| self.is_requested(&download.blob));
-        let peers = own_downloads.map(|download| download.peers).max().unwrap_or(0);
-        let own_shortages = shortages.iter().filter(|shortage| self.is_requested(&shortage.blob));
-        TransferView {
-            rollout: self.work.rollout,
-            bytes: self.bytes,
-            done_bytes: self.done_bytes(downloads),
-            peers: u32::try_from(peers).unwrap_or(u32::MAX),
-            missing: own_shortages.clone().take(SHORTAGES_SHOWN).cloned().collect(),
-            missing_blobs: u32::try_from(own_shortages.count()).unwrap_or(u32::MAX),
-        }
-    }
-}
-
-/// Returns the blobs that a recipe begins with, and their sizes.
-fn first_round(work: &Work, store: &BlobStore) -> Vec<(Digest, u64)> {
-    let blobs = named_blobs(work);
-    let Recipe::Deltas { steps, .. } = &work.recipe else { return blobs };
-    if !work.recipe.has_earlier_deltas() {
-        return blobs;
-    }
-    let lacking = lacking_bytes(&blobs, store);
-    if lacking == 0 {
-        return Vec::new();
-    }
-    let is_index_cheap = store.is_complete(&work.tree) || work.index_bytes <= lacking / INDEX_DIVISOR;
-    match steps.last() {
-        Some(own) if !own.is_earlier && !is_index_cheap => vec![(own.blob, own.bytes)],
-        _ => vec![(work.tree, work.index_bytes)],
-    }
-}
-
-/// Returns the blobs that the manifest names for a recipe, and their sizes.
-fn named_blobs(work: &Work) -> Vec<(Digest, u64)> {
-    match &work.recipe {
-        Recipe::Present => Vec::new(),
-        Recipe::Deltas { steps, .. } => steps.iter().map(|step| (step.blob, step.bytes)).collect(),
-        Recipe::Chunks => vec![(work.tree, work.index_bytes)],
-    }
-}
-
-fn lacking_bytes(blobs: &[(Digest, u64)], store: &BlobStore) -> u64 {
-    blobs.iter().filter(|(blob, _)| !store.is_complete(blob)).map(|(_, bytes)| bytes).sum()
 }

@@ -6,7 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | `content` | where files are: the blob store, the slots, and peers |
-//! | `fetcher`, `wanted` | fetch jobs, and the blobs that each still lacks |
+//! | `fetcher`, `job`, `wanted` | all fetch jobs, the rounds of one, and the blobs that it still lacks |
 //! | `packs` | lets chunks travel compressed |
 //! | `stager`, `build` | the task that stages one tree, and its work on the disk |
 //! | `choice` | whether a delta or chunks yield the version sooner |
@@ -17,6 +17,7 @@ mod choice;
 mod content;
 mod error;
 mod fetcher;
+mod job;
 mod packs;
 mod stager;
 mod wanted;
@@ -42,7 +43,8 @@ use tokio::sync::mpsc;
 pub(crate) use self::choice::was_built;
 pub(crate) use self::content::Content;
 pub(crate) use self::error::StagingError;
-pub(crate) use self::fetcher::{FetchResult, Fetcher};
+pub(crate) use self::fetcher::{FetchResult, Fetcher, Surroundings};
+pub(crate) use self::job::FetchOrder;
 pub(crate) use self::packs::Packs;
 pub(crate) use self::stager::Stager;
 use crate::mailbox::{Mailbox, Responder, respond};

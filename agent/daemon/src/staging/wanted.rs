@@ -52,6 +52,16 @@ impl WantedBlobs {
         self.unrequested.sort_unstable_by_key(|blob| std::cmp::Reverse(*blob));
     }
 
+    /// Returns whether the blob is new.
+    pub(super) fn add(&mut self, blob: Digest, bytes: u64) -> bool {
+        if self.sizes.insert(blob, bytes).is_some() {
+            return false;
+        }
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.requested.insert(blob);
+        true
+    }
+
     /// Returns whether the blob was still missing.
     pub(super) fn remove(&mut self, blob: &Digest) -> bool {
         let Some(bytes) = self.sizes.remove(blob) else { return false };

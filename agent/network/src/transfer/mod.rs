@@ -89,7 +89,7 @@ impl Default for TransferLimits {
 /// What the transfer reports to its caller.
 #[derive(Debug)]
 pub enum TransferEvent {
-    /// The blob is complete, verified and in the store.
+    /// The blob is complete, verified and in the store. A file is in its assembly there.
     Stored { blob: Digest },
     /// The fetch failed locally, never for lack of peers. Received pieces are kept for a retry.
     Failed { blob: Digest, why: FetchError },

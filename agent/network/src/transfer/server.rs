@@ -19,7 +19,7 @@ use groundswell_protocol::transfer::news::{NEWS_INTERVAL, News};
 use groundswell_protocol::transfer::serving::{Holding, Serving};
 use groundswell_protocol::transfer::upload::{HolderRole, Serve, Upload};
 use groundswell_protocol::transfer::wire::{Answer, Ask, Have};
-use groundswell_protocol::transfer::{PIECE_BYTES, PieceHashes, PieceSet, TokenBucket, piece_count};
+use groundswell_protocol::transfer::{PIECE_BYTES, PieceHashes, PieceSet, TokenBucket};
 
 use super::UploadBudget;
 use super::context::EngineContext;
@@ -346,8 +346,7 @@ fn find_local<S: Streams>(blob: &Digest, context: &EngineContext<S>, fetches: &F
         let pieces = unfinished.written.cloned().unwrap_or_else(|| empty_piece_set(unfinished.bytes));
         return Some(LocalBlob { bytes: unfinished.bytes, pieces, role: HolderRole::Relay });
     }
-    let stored = context.sources.store.bytes(blob);
-    let bytes = stored.or_else(|| context.sources.locate(blob).map(|located| located.bytes))?;
+    let (bytes, pieces) = context.sources.find(blob)?;
     let role = if fetches.has_fetched(blob) { HolderRole::Relay } else { HolderRole::Origin };
-    Some(LocalBlob { bytes, pieces: PieceSet::all(piece_count(bytes)), role })
+    Some(LocalBlob { bytes, pieces, role })
 }

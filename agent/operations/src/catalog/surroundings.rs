@@ -16,7 +16,7 @@ use groundswell_release::definition::{Definition, Need};
 use groundswell_release::dependencies::{self, Finding, KnownRelease, Standing};
 use groundswell_release::directory::ReleaseDirectory;
 use groundswell_release::disk::parent;
-use groundswell_release::problem::Problem;
+use groundswell_release::problem::{Problem, ProblemKind};
 use groundswell_release::release_set::ReleaseSet;
 use groundswell_release::rollback::PastRelease;
 use groundswell_settings::variables::read_by;
@@ -73,17 +73,18 @@ impl<'a> Surroundings<'a> {
     }
 
     /// Returns the manifests of the component's rollouts that the agent tracks, unless they were stopped.
-    pub(crate) fn tracked_manifests(&self, component: &ComponentName) -> Vec<Arc<Manifest>> {
-        let Some(Agent { daemon, node }) = self.agent else { return Vec::new() };
+    pub(crate) fn tracked_manifests(&self, component: &ComponentName) -> Result<Vec<Arc<Manifest>>, Problem> {
+        let Some(Agent { daemon, node }) = self.agent else { return Ok(Vec::new()) };
         let live = rollouts_of(node, component).filter(|rollout| rollout.ending != Some(Ending::Stopped));
         let mut manifests = Vec::new();
         for rollout in live {
-            // One that has been retired meanwhile is no loss, since its successor lists its deltas.
-            if let Ok(Some(release)) = archive::signed_release(rollout.rollout, daemon, self.fleet) {
-                manifests.push(release.manifest);
+            match archive::signed_release(rollout.rollout, daemon, self.fleet) {
+                // One that has been retired meanwhile is no loss, since its successor lists its deltas.
+                Err(problem) if problem.kind == ProblemKind::NotFound => {}
+                release => manifests.extend(release?.map(|release| release.manifest)),
             }
         }
-        manifests
+        Ok(manifests)
     }
 
     fn rollouts(&self) -> impl Iterator<Item = &RolloutStatus> {

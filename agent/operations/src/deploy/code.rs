@@ -27,6 +27,7 @@ use super::changes::Changes;
 use super::parts::{Contents, Part, Parts};
 use super::processes::Processes;
 use super::session::{ScratchLocation, Session};
+use super::supply::Supply;
 use super::{Options, ProjectRequest, UNDEPLOYED};
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::released_files::{LocalFiles, ReleasedFiles, chunks_of, digest_of, files_by_digest};
@@ -301,6 +302,7 @@ impl<'a> Parts<'a> {
                 self.mark_unchanged(process);
             }
             self.end_dropped(component, &plan.processes)?;
+            self.contents.supplies.push(Supply::of(&session.node, component, &self.audience, scanned));
             return Ok(None);
         }
 

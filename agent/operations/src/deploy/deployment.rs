@@ -173,6 +173,9 @@ impl Deployment {
 
     fn publish(&mut self, plan: &Plan, options: &Options) -> Result<Shipment, Problem> {
         let Self { session, contents, publication, .. } = self;
+        for supply in &contents.supplies {
+            supply.upload(session)?;
+        }
         let Some(publication) = publication else { return Ok(Shipment::UnderWay(plan.under_way.clone())) };
         let context = &session.context;
 

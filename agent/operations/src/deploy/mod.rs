@@ -31,6 +31,7 @@ mod same_as;
 mod session;
 mod settings;
 mod shared_volumes;
+mod supply;
 mod takeover;
 pub mod upgrade;
 mod values;

@@ -25,6 +25,7 @@ use super::certificates::UnsavedRoot;
 use super::changes::Changes;
 use super::same_as::Promoted;
 use super::session::Session;
+use super::supply::Supply;
 use super::takeover::Takeover;
 use super::variables::django_key::MissingKeys;
 use super::{Options, UNDEPLOYED};
@@ -107,6 +108,7 @@ pub(super) struct Contents {
     pub(super) unchanged: Vec<ComponentName>,
     /// These rollouts of unchanged components have not ended. They are followed if nothing is built.
     pub(super) under_way: Vec<RolloutId>,
+    pub(super) supplies: Vec<Supply>,
     /// The hosts of all components, changed or not.
     pub(super) claims: Vec<Claim>,
     pub(super) warnings: Vec<String>,

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::BLOB_BYTES_MAX;
 use groundswell_protocol::trust::manifest::DeltaOffer;
 use groundswell_protocol::trust::names::ComponentName;
 
@@ -15,7 +14,7 @@ use super::{
 };
 use crate::delta::{self, DeltaBudget, DeltaOutcome, OldFiles, VersionPair};
 use crate::directory::{ReleaseDirectory, ReleasePaths, link_or_copy};
-use crate::forecast::NoDelta;
+use crate::forecast::{DELTA_BYTES_MAX, NoDelta};
 use crate::problem::Problem;
 use crate::release_set::ReleaseSet;
 use crate::tree_files::Directory;
@@ -181,10 +180,10 @@ pub(super) fn write_deltas(
         };
 
         let why_quick = why_not.pop();
-        if bytes >= new.bytes() || bytes > BLOB_BYTES_MAX {
+        if bytes >= new.bytes() || bytes > DELTA_BYTES_MAX {
             let path = paths.blob(&blob);
             fs::remove_file(&path).map_err(|error| Problem::writing(&path, &error))?;
-            let dropped = if bytes > BLOB_BYTES_MAX {
+            let dropped = if bytes > DELTA_BYTES_MAX {
                 no_delta(&NoDelta::TooLarge(bytes).to_string())
             } else {
                 no_delta("it would be no smaller than the files themselves")

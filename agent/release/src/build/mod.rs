@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use groundswell_delta::Tree;
-use groundswell_protocol::bounds::{MANIFEST_LIST_MAX, MANIFEST_MAX};
+use groundswell_protocol::bounds::{MANIFEST_LIST_MAX, MANIFEST_MAX, WHOLE_FILES_MAX};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::fact::body_id;
 use groundswell_protocol::facts::{Fact, RolloutId, SignedFact, Statement};
@@ -37,6 +37,7 @@ use groundswell_protocol::wire::codec;
 use self::earlier::{copy_deltas, open_earlier, open_releases, write_deltas};
 pub use self::scratch_tree::ScratchTree;
 pub use self::source::reject_release_as_tree;
+use self::source::whole_files;
 pub(crate) use self::source::{
     check_privileges, files_changed_problem, open_directory, scan_with_progress, write_chunks,
 };
@@ -259,6 +260,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         devices: Default::default(),
         large_fleet: false,
         earlier_deltas: Vec::new(),
+        whole_files: totals.whole_files.iter().copied().take(WHOLE_FILES_MAX).collect(),
         confines_to: Vec::new(),
         with_clients: request.with_clients.iter().filter_map(|node| census.index_of(node)).collect(),
     };
@@ -272,7 +274,7 @@ pub fn build(request: &BuildRequest<'_>, report: ProgressFn<'_>) -> Result<Built
         pending.finish_without_sync()?;
     }
 
-    let Totals { deltas, chunks, private } = totals;
+    let Totals { deltas, chunks, private, .. } = totals;
     Ok(BuiltRelease { release: ReleaseDirectory::open(request.out)?, deltas, chunks, private })
 }
 
@@ -305,12 +307,13 @@ fn check_request(request: &BuildRequest<'_>, census: &Census, left_out: &LeftOut
     Ok(())
 }
 
-/// The figures of [`BuiltRelease`], summed over the builds that are written so far.
+/// What the builds that are written so far have together.
 #[derive(Default)]
 struct Totals {
     deltas: Vec<BuiltDelta>,
     chunks: usize,
     private: usize,
+    whole_files: BTreeSet<Digest>,
 }
 
 /// Checks one platform's files, and writes their index, chunks and deltas.
@@ -356,6 +359,7 @@ fn write_build(
     if let Some(release) = request.same_files {
         deltas.extend(copy_deltas(release, platform, tree, paths)?);
     }
+    totals.whole_files.extend(whole_files(&new, &files)?);
     totals.private += new.entries().iter().filter(|entry| entry.private.is_some()).count();
 
     let platform = platform.to_owned();

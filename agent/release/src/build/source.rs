@@ -7,8 +7,10 @@ use std::path::Path;
 
 use groundswell_delta::{EntryKind, ReadAt, ReadTree, ScanError, Tree, scan};
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::transfer::BLOB_BYTES_MAX;
 
 use super::{BuildProgress, BuildStep, ProgressFn, write_file};
+use crate::compression::{Effort, LARGE_BYTES};
 use crate::directory::{ReleaseDirectory, ReleasePaths};
 use crate::files::ProgressTree;
 use crate::problem::Problem;
@@ -116,6 +118,22 @@ pub(crate) fn write_chunks(
         }
     }
     Ok(written.len())
+}
+
+/// Returns the large files that would gain too little from travelling compressed.
+pub(super) fn whole_files(tree: &Tree, files: &Directory) -> Result<Vec<Digest>, Problem> {
+    let effort = Effort::for_total(tree.bytes());
+    let mut found = Vec::new();
+    for entry in tree.entries() {
+        let EntryKind::File { digest, bytes: LARGE_BYTES..=BLOB_BYTES_MAX, .. } = entry.kind else {
+            continue;
+        };
+        let shrinks = files.open(&entry.path).and_then(|file| effort.shrinks_file(&file));
+        if !shrinks.map_err(|error| Problem::reading(&files.path().join(&entry.path), &error))? {
+            found.push(Digest(*digest.as_bytes()));
+        }
+    }
+    Ok(found)
 }
 
 pub(crate) fn files_changed_problem(path: &Path) -> Problem {

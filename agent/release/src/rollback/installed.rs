@@ -56,6 +56,7 @@ pub(super) fn as_release(model: &PastRelease) -> PastRelease {
         bytes: STAND_IN.len() as u64,
         builds: None,
         earlier_deltas: Vec::new(),
+        whole_files: Vec::new(),
         requires: Vec::new(),
         select: Select::default(),
         plan,

@@ -39,6 +39,7 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::store::ContentLocation;
 use groundswell_protocol::bounds::COMPONENTS_MAX;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -143,6 +144,14 @@ impl Slots {
         let components = self.opened();
         let inventories = components.iter().flat_map(Component::inventories);
         inventories.filter_map(|inventory| inventory.find_file(digest)).collect()
+    }
+
+    /// Finds one of those files.
+    #[must_use]
+    pub fn locate_file(&self, digest: &Digest) -> Option<ContentLocation> {
+        let path = self.find_files(digest).into_iter().next()?;
+        let bytes = path.metadata().ok()?.len();
+        Some(ContentLocation { path, offset: 0, bytes })
     }
 
     /// Returns how much of the disk new versions may take.

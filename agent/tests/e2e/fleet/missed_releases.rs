@@ -1,11 +1,13 @@
 //! Machines that were off for several releases catch up by a chain of deltas, or by chunks where that fails.
 
 use groundswell_api::messages::{FetchChoiceView, FetchMethod};
+use groundswell_protocol::facts::BehindReason;
 use groundswell_release::directory::ReleaseDirectory;
+use groundswell_release::export::Exported;
 use rustix::process::Signal;
 
 use super::devices::{OFTEN, noise, until_done, with_devices};
-use crate::support::{Fleet, SLEEPS, component};
+use crate::support::{Fleet, SLEEPS, component, until};
 
 const TABLE_BYTES: u32 = 2_000_000;
 /// Far less than the table.
@@ -68,6 +70,109 @@ fn a_machine_that_has_missed_releases_fetches_only_their_deltas() {
     let mut fleet = with_one_behind(5, release);
     let (choice, fetched) = catch_up(&mut fleet, "c", 5);
     assert!(choice.method == FetchMethod::Delta && fetched < CHAIN_BYTES_MAX, "{fetched}, {choice:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_chain_leads_across_a_rotated_key_to_the_version_of_a_rollback() {
+    let mut fleet = with_one_behind(3, release);
+    let key = fleet.ok("fleet key --new second.key");
+    fleet.ok(&format!("fleet rotate --add release={} @a", key.split_whitespace().next().unwrap()));
+    release(&fleet, 4);
+    fleet.ok("rollback web --yes @a");
+    fleet.until_confirmed("web", "3");
+    for machine in ["a", "b"] {
+        fleet.ok(&format!("component clean @{machine}"));
+    }
+    let (choice, fetched) = catch_up(&mut fleet, "c", 3);
+    assert!(choice.method == FetchMethod::Delta && fetched < CHAIN_BYTES_MAX, "{fetched}, {choice:?}");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_guest_gets_a_chain() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    release(&fleet, 1);
+    fleet.new_token("--guest --machines 1");
+    fleet.join("guest", "");
+    fleet.until_confirmed("web", "1");
+    fleet.stop("guest", Signal::TERM);
+    (2..=4).for_each(|version| release(&fleet, version));
+    let (choice, fetched) = catch_up(&mut fleet, "guest", 4);
+    assert!(choice.method == FetchMethod::Delta && fetched < CHAIN_BYTES_MAX, "{fetched}, {choice:?}");
+}
+
+#[test]
+fn an_environment_follows_the_deltas_of_another_but_no_stick_carries_those() {
+    const SECRET_BYTES: u32 = 20_000;
+    let mut fleet = Fleet::founded();
+    fleet.join("a", "--labels ring=staging");
+    fleet.prepare("b", "--labels ring=production");
+    // With a cap, it does not race a slow delta against chunks.
+    fleet.machine("b").append("\n[transfer]\ndownload = '100 MB/s'");
+    fleet.start("b");
+    fleet.admit(&["a", "b"]);
+    let both = "--ring staging --ring production";
+    release_with(&fleet, 1, &[("table", &table(1))], both);
+    release_with(
+        &fleet,
+        2,
+        &[("table", &table(2)), ("only-here", &noise(9, SECRET_BYTES))],
+        "--ring staging",
+    );
+    let before = fleet.status("b").counters.downloaded_bytes;
+    release_with(&fleet, 3, &[("table", &table(3))], both);
+    fleet.until_confirmed("web", "3");
+    let fetched = fleet.status("b").counters.downloaded_bytes - before;
+    assert!(fetched < CHAIN_BYTES_MAX, "{fetched}");
+
+    fleet.ok("release export web --delta --out 3.swell @a");
+    let exported = Exported::open(&fleet.path("3.swell")).unwrap();
+    let own = ReleaseDirectory::open(&fleet.path("web-3.release")).unwrap().manifest().deltas[0].blob;
+    assert_eq!(Vec::from_iter(exported.head.blobs().map(|(blob, _)| blob)), [own]);
+}
+
+/// Makes the machines `a` and `b` lose their stores.
+fn lose_blobs(fleet: &mut Fleet) {
+    for machine in ["a", "b"] {
+        fleet.stop(machine, Signal::HUP);
+        std::fs::remove_dir_all(fleet.machine(machine).data("blobs")).unwrap();
+        fleet.start(machine);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn the_releases_own_delta_is_replaced_by_chunks_if_nobody_has_it() {
+    let mut fleet = with_one_behind(2, release);
+    lose_blobs(&mut fleet);
+    let (choice, _) = catch_up(&mut fleet, "c", 2);
+    assert_eq!(choice.method, FetchMethod::Chunks);
+}
+
+#[test]
+fn the_same_deployment_supplies_a_file_that_the_fleet_has_lost() {
+    const DEPLOY: &str = "deploy web-1 --component web --release-version 1 --plan plan.toml --yes @a";
+    let mut fleet = Fleet::joined(&["a", "b", "c"]);
+    fleet.plan = "stage_s = 1".to_owned();
+    fleet.write_plan();
+    fleet.stop("c", Signal::TERM);
+    fleet.add_files("web", "1", &[("table", &table(1))]);
+    fleet.add_script("web", "1", SLEEPS, "");
+    fleet.ok(DEPLOY);
+    lose_blobs(&mut fleet);
+    for machine in ["a", "b"] {
+        std::fs::remove_file(fleet.machine(machine).data("components/web/active/table")).unwrap();
+    }
+
+    fleet.start("c");
+    let late = fleet.machine("c").node();
+    fleet.until_status("a", "a machine that fetches", |status| {
+        status.node.behind.iter().any(|lag| lag.node == late && lag.reason == BehindReason::UnderWay)
+    });
+    fleet.says(DEPLOY, 0, &["again, for the machines that lack it"]);
+    until("the file", || fleet.path("c/data/components/web/active/table").exists());
+    assert_eq!(fleet.status("c").node.rollouts.len(), 1, "it has taken another release");
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod homes;
 mod importing_state;
 mod incomplete_state;
 mod joining;
+mod large_files;
 mod limited_keys;
 mod lost_state;
 mod machine_faults;

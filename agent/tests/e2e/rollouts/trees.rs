@@ -26,7 +26,7 @@ pub(crate) fn payload(version: &str, bytes: usize) -> Vec<u8> {
 }
 
 /// Bytes drawn from a seed (xorshift64*).
-pub(super) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
+pub(crate) fn noise(seed: u64, bytes: usize) -> Vec<u8> {
     let mut state = seed | 1;
     let mut noise = Vec::with_capacity(bytes + 8);
     while noise.len() < bytes {

@@ -20,6 +20,7 @@
 //! | `supervising` | spares a done release its trial where there is nothing to go back to |
 //! | `keeping` | leaves such a release, or a part of a rollback, in place while it fails |
 //! | `device` | what differs on one |
+//! | `upcoming` | what may be fetched before a release is published |
 
 mod announce;
 mod brief;
@@ -43,6 +44,7 @@ mod sources;
 mod staging;
 mod supervising;
 mod trial;
+mod upcoming;
 mod watch;
 
 use self::canvass::Canvass;

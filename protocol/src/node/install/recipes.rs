@@ -1,7 +1,8 @@
 //! Ranks the recipes for building a tree: already present, deltas, or chunks.
 
 use crate::digest::Digest;
-use crate::node::outbox::{DeltaStep, Recipe};
+use crate::facts::RolloutId;
+use crate::node::outbox::{DeltaStep, Recipe, Work};
 use crate::trust::earlier_deltas::{Chains, DeltaLink};
 use crate::trust::manifest::Manifest;
 
@@ -36,6 +37,19 @@ pub(super) fn recipes(manifest: &Manifest, slots: &[Digest]) -> Vec<Recipe> {
         Some(Recipe::Deltas { from: chain.first()?.from, steps: chain.iter().map(step).collect() })
     };
     chains.iter().filter_map(recipe).chain([Recipe::Chunks]).collect()
+}
+
+impl Work {
+    pub(super) fn new(rollout: RolloutId, manifest: &Manifest, recipe: Recipe) -> Self {
+        Self {
+            rollout,
+            component: manifest.component.clone(),
+            tree: manifest.tree,
+            index_bytes: manifest.index_bytes,
+            bytes: manifest.bytes,
+            recipe,
+        }
+    }
 }
 
 impl Recipe {
@@ -96,6 +110,7 @@ mod tests {
             changes: Default::default(),
             with_clients: Default::default(),
             earlier_deltas: Vec::new(),
+            whole_files: Vec::new(),
             removes: false,
             devices: crate::trust::left_out::MemberSet::default(),
             large_fleet: false,

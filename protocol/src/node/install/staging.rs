@@ -87,14 +87,7 @@ impl<O: Outbox> Installer<'_, O> {
         if recipe != Recipe::Present && self.makes_way() {
             return self.enter(Stage::Known, None, MAKES_WAY);
         }
-        let work = Work {
-            rollout: rollout.id,
-            component: manifest.component.clone(),
-            tree: manifest.tree,
-            index_bytes: manifest.index_bytes,
-            bytes: manifest.bytes,
-            recipe,
-        };
+        let work = Work::new(rollout.id, manifest, recipe);
         if work.recipe == Recipe::Present {
             self.out.stage(&work);
             self.enter(Stage::Staging, None, "the tree is here already");

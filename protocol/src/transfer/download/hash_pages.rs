@@ -13,6 +13,8 @@ use crate::transfer::wire::{Ask, HASHES_PER_PAGE};
 /// Wait for the next page before also trying another peer. It doubles per peer, since our own link may be the slow
 /// part.
 const INITIAL_TIMEOUT: Span = Span::seconds(1);
+/// Pages that are asked for at a time. The holder queues only so many answers.
+const PAGES_IN_FLIGHT: u16 = 128;
 
 /// The pages received from one peer so far.
 pub(super) struct HashFetch {
@@ -25,7 +27,7 @@ pub(super) struct HashFetch {
 impl Download {
     fn hash_page_count(&self) -> u16 {
         let pages = PieceHashes::values_needed(self.bytes).div_ceil(HASHES_PER_PAGE);
-        u16::try_from(pages).expect("BUG: piece hashes fill at most 137 pages")
+        u16::try_from(pages).expect("BUG: piece hashes fill at most 1,024 pages")
     }
 
     /// Asks one peer, and another whenever the latest times out. The first complete set wins.
@@ -43,7 +45,7 @@ impl Download {
         let holders: Vec<NodeId> = holders.map(|(id, _)| *id).collect();
         let Some(id) = self.pick(&holders) else { return };
         let pages = self.hash_page_count();
-        for page in 0..pages {
+        for page in 0..pages.min(PAGES_IN_FLIGHT) {
             out.push(Action::Send { peer: id, ask: Ask::Hashes { blob: self.blob, page } });
         }
         self.hash_fetches.push(HashFetch { peer: id, pages: BTreeMap::new(), since: now });
@@ -73,6 +75,10 @@ impl Download {
         }
         let Some(fetch) = fetch else { return };
         fetch.since = now;
+        let next = page + PAGES_IN_FLIGHT;
+        if next < needed {
+            out.push(Action::Send { peer: id, ask: Ask::Hashes { blob: self.blob, page: next } });
+        }
         if fetch.pages.len() < usize::from(needed) {
             return;
         }
@@ -94,8 +100,34 @@ mod tests {
     use super::super::DownloadEvent;
     use super::super::model::id;
     use super::*;
-    use crate::transfer::PieceSet;
-    use crate::transfer::wire::{Answer, Have};
+    use crate::digest::Digest;
+    use crate::transfer::wire::{Answer, Have, Message};
+    use crate::transfer::{BLOB_BYTES_MAX, PieceSet, piece_count};
+
+    #[test]
+    fn the_hashes_of_the_largest_blob_are_asked_for_in_a_window() {
+        let blob = Digest([1; 32]);
+        let pieces = piece_count(BLOB_BYTES_MAX);
+        let mut download = Download::new(id(0), blob, BLOB_BYTES_MAX, PieceSet::none(pieces), None, 1);
+        let mut out = Vec::new();
+        let peer = id(1);
+        download.handle(Time(0), DownloadEvent::PeerFound { peer, hinted: true }, &mut out);
+        let mut held = PieceSet::none(pieces);
+        held.insert(pieces - 1);
+        let answer = Answer::Have(Have::new(blob, BLOB_BYTES_MAX, &held, vec![id(0); 8]));
+        let answer = Answer::decode(&answer.encode()).unwrap();
+        download.handle(Time(0), DownloadEvent::Answered { peer, answer }, &mut out);
+
+        let mut answered = 0;
+        while let Some(action) = out.pop() {
+            let Action::Send { ask: Ask::Hashes { page, .. }, .. } = action else { continue };
+            assert!(out.len() <= usize::from(PAGES_IN_FLIGHT) + 1);
+            answered += 1;
+            let answer = Answer::Hashes { blob, page, values: vec![[0; 32]] };
+            download.handle(Time(0), DownloadEvent::Answered { peer, answer }, &mut out);
+        }
+        assert_eq!(answered, download.hash_page_count());
+    }
 
     #[test]
     fn retries_hashes_with_other_peers_and_accepts_the_first_answer() {

@@ -368,6 +368,8 @@ impl Download {
         match answer {
             Answer::Have(have) => match have.pieces().filter(|_| have.bytes == self.bytes) {
                 Some(pieces) => {
+                    // Whoever announces its whole set gets its pieces from a publisher, and not from the swarm.
+                    peer.is_seeder |= peer.state != PeerState::Asked && pieces.held() > peer.pieces.held();
                     peer.state = PeerState::Ready;
                     self.leases.restore_coordinator(&id);
                     if pieces.is_full() {

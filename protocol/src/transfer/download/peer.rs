@@ -74,7 +74,7 @@ pub(super) struct Peer {
     pub(super) busy_until: Time,
     /// Busy answers since its last piece.
     pub(super) busy_count: u32,
-    /// It advertised the complete blob, so it gets our progress reports.
+    /// It has the complete blob, or is being given it by a publisher. So it gets our progress reports.
     pub(super) is_seeder: bool,
     /// How many of our received pieces were reported to it.
     pub(super) reported: usize,

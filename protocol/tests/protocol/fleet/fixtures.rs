@@ -179,6 +179,7 @@ impl Fixtures {
             bundle: None,
             with_clients: Default::default(),
             earlier_deltas: Vec::new(),
+            whole_files: Vec::new(),
         }
     }
 

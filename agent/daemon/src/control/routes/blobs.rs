@@ -7,11 +7,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use groundswell_api::batch;
-use groundswell_api::compression::decompress;
 use groundswell_api::messages::{
     BLOB_MAX, DIGESTS_MAX, DigestList, EgressRequest, JSON_BODY_MAX, MissingAnswer,
 };
 use groundswell_protocol::digest::{Digest, NotHex};
+use groundswell_release::compression::decompress;
 use groundswell_storage::blocking;
 use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;

@@ -48,6 +48,8 @@ pub(crate) struct PackJob {
     pub(crate) chunks: BTreeSet<Digest>,
     pub(crate) lane: Lane,
     pub(crate) site: Option<Arc<SiteTree>>,
+    /// The holder is still being given the chunks.
+    pub(crate) is_early: bool,
 }
 
 /// What the task and the event loop tell each other.
@@ -56,6 +58,7 @@ struct Shared {
     holders: Vec<NodeId>,
     requested: Vec<Digest>,
     saved_bytes: u64,
+    is_early: bool,
     is_over: bool,
 }
 
@@ -67,13 +70,16 @@ pub(crate) struct PackFetch {
 
 impl PackFetch {
     pub(crate) fn start(packs: Packs, job: PackJob, holders: Vec<NodeId>) -> Self {
-        let shared = Arc::new(Mutex::new(Shared { holders, ..Shared::default() }));
+        let shared = Arc::new(Mutex::new(Shared { holders, is_early: job.is_early, ..Shared::default() }));
         let task = Task { packs, job, shared: Arc::clone(&shared) };
         Self { shared, task: tokio::spawn(task.run()) }
     }
 
+    /// Only a published release has other holders than its publisher's agent.
     pub(crate) fn set_holders(&self, holders: &[NodeId]) {
-        self.shared.lock().holders = holders.to_vec();
+        let mut shared = self.shared.lock();
+        shared.holders = holders.to_vec();
+        shared.is_early = false;
     }
 
     pub(crate) fn is_requested(&self, blob: &Digest) -> bool {
@@ -246,7 +252,8 @@ impl Task {
 
             self.request(source, &waiting, &mut told_holders);
             let progress = (unlisted.len(), waiting.len(), self.partial_bytes());
-            if progress != last_progress || content.transfer.holds_back(self.job.lane) {
+            let must_wait = self.shared.lock().is_early || content.transfer.holds_back(self.job.lane);
+            if progress != last_progress || must_wait {
                 last_progress = progress;
                 last_progress_at = Instant::now();
             } else if last_progress_at.elapsed() >= STALL_TIMEOUT {

@@ -5,17 +5,14 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use groundswell_api::compression::{Level, compress, decompress};
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
-use groundswell_storage::LARGE_BYTES;
+use groundswell_release::compression::{Effort, Level, compress, decompress};
 
 use crate::retention::chunks_of;
 
 /// A group ends with the chunk by which it reaches this size.
 const GROUP_BYTES: u64 = 16 << 20;
-/// Beyond this, the holder's time and disk count for more than the last few per cent.
-const HUGE_BYTES: u64 = 1 << 30;
 /// One in so many chunks shows whether a group is worth reading.
 const SAMPLE_STEP: usize = 16;
 
@@ -24,32 +21,6 @@ const SAMPLE_STEP: usize = 16;
 pub(super) struct Group {
     pub(super) chunks: Vec<(Digest, u64)>,
     pub(super) bytes: u64,
-}
-
-/// How hard to compress, and what that must save.
-#[derive(Clone, Copy)]
-pub(super) struct Effort {
-    level: Level,
-    percent_max: usize,
-}
-
-impl Effort {
-    pub(super) fn for_total(bytes: u64) -> Self {
-        if bytes > HUGE_BYTES {
-            return Self { level: Level::Quick, percent_max: 75 };
-        }
-        // Quantised weights shrink by a few per cent, for which every machine would store them twice.
-        let percent_max = if bytes >= LARGE_BYTES { 90 } else { 97 };
-        Self { level: Level::Thorough, percent_max }
-    }
-
-    fn shrink(self, plain: &[u8]) -> io::Result<Option<Vec<u8>>> {
-        let compressed = compress(plain, self.level)?;
-        if compressed.len() > plain.len() / 100 * self.percent_max {
-            return Ok(None);
-        }
-        Ok(Some(compressed))
-    }
 }
 
 fn distinct_chunks(tree: &Tree) -> Vec<(Digest, u64)> {

@@ -1,22 +1,26 @@
 //! The holder's side: answers the call for packs, and compresses chunks from the store and the slots.
 
 use std::io;
+use std::time::Duration;
 
 use groundswell_api::calls::packs::{Pack, PackList, PackRequest};
 use groundswell_network::transfer::UploadBudget;
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
+use groundswell_release::compression::Effort;
 use groundswell_storage::blocking;
 use tokio::sync::Semaphore;
 
 use super::Packs;
-use super::format::{self, Effort, Group};
+use super::format::{self, Group};
 use super::listings::ListWriter;
 
 /// The machine's services need its processors, so all lists take turns on one.
 static COMPRESSING: Semaphore = Semaphore::const_new(1);
 /// A whole wave asks at the same moment, and an index may have megabytes.
 static READING_INDEX: Semaphore = Semaphore::const_new(1);
+
+const UPLOAD_POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 impl Packs {
     /// Answers with the packs that are ready, and begins to make them if nobody has asked before.
@@ -39,20 +43,40 @@ impl Packs {
         Some(Vec::new())
     }
 
-    /// Fails unless all of the chunks are here.
+    /// Fails unless all of the chunks are here, or on their way from a publisher.
     fn held_groups(&self, request: &PackRequest) -> io::Result<Vec<Group>> {
         let groups = format::groups(&self.read_tree(&request.tree)?, &request.selection)?;
-        for (chunk, _) in groups.iter().flat_map(|group| &group.chunks) {
-            if !self.content.store.is_complete(chunk) && self.content.slots.locate_chunk(chunk).is_none() {
-                return Err(io::ErrorKind::NotFound.into());
-            }
+        let mut chunks = groups.iter().flat_map(|group| &group.chunks);
+        if !self.is_being_uploaded(request.rollout) && !chunks.all(|(chunk, _)| self.has_chunk(chunk)) {
+            return Err(io::ErrorKind::NotFound.into());
         }
         Ok(groups)
     }
 
+    fn has_chunk(&self, chunk: &Digest) -> bool {
+        self.content.store.is_complete(chunk) || self.content.slots.locate_chunk(chunk).is_some()
+    }
+
+    /// Returns whether the group's chunks have arrived, or else the publisher has left.
+    async fn wait_for_upload(&self, rollout: RolloutId, group: &Group) -> bool {
+        for (chunk, _) in &group.chunks {
+            while !self.has_chunk(chunk) {
+                if !self.is_being_uploaded(rollout) {
+                    return false;
+                }
+                tokio::time::sleep(UPLOAD_POLL_INTERVAL).await;
+            }
+        }
+        true
+    }
+
     async fn make_all(self, rollout: RolloutId, groups: Vec<Group>, mut writer: ListWriter) {
         let total: u64 = groups.iter().map(|group| group.bytes).sum();
+        let is_early = self.is_being_uploaded(rollout);
         for group in groups {
+            if is_early && !self.wait_for_upload(rollout, &group).await {
+                return;
+            }
             let _turn = COMPRESSING.acquire().await;
             if writer.is_unwanted() {
                 return;

@@ -19,11 +19,17 @@ mod format;
 mod listings;
 mod making;
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
+use std::time::Instant;
 
+use groundswell_api::calls::upcoming::ABANDONED_AFTER;
 use groundswell_delta::Tree;
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::node::Work;
+use parking_lot::Mutex;
 
 pub(super) use self::fetching::{PackFetch, PackJob};
 use self::listings::Listings;
@@ -41,11 +47,24 @@ pub(crate) struct Packs {
     peers: Peers,
     mailbox: Mailbox,
     listings: Listings,
+    /// The releases that are being uploaded to this machine, and when their publishers last said so.
+    uploads: Arc<Mutex<BTreeMap<RolloutId, Instant>>>,
 }
 
 impl Packs {
     pub(super) fn new(content: Content, peers: Peers, mailbox: Mailbox) -> Self {
-        Self { content, peers, mailbox, listings: Listings::default() }
+        Self { content, peers, mailbox, listings: Listings::default(), uploads: Arc::default() }
+    }
+
+    /// Notes that a release is being uploaded, so that its packs are made as its chunks arrive.
+    pub(crate) fn expect(&self, rollout: RolloutId) {
+        let mut uploads = self.uploads.lock();
+        uploads.retain(|_, heard_at| heard_at.elapsed() < ABANDONED_AFTER);
+        uploads.insert(rollout, Instant::now());
+    }
+
+    fn is_being_uploaded(&self, rollout: RolloutId) -> bool {
+        self.uploads.lock().get(&rollout).is_some_and(|heard_at| heard_at.elapsed() < ABANDONED_AFTER)
     }
 
     /// Whether this machine should ask for packs of chunks that have `bytes` together.
@@ -67,7 +86,7 @@ impl Packs {
     }
 
     /// Lets the next clean-up remove the packs that are only kept for other machines.
-    pub(crate) fn give_way(&self) {
+    pub(super) fn give_way(&self) {
         self.listings.forget_finished();
     }
 

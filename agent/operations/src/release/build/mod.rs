@@ -261,7 +261,7 @@ impl Draft {
             scratch_trees: &self.scratch_trees,
             same_files: self.same_files.as_deref(),
             from: &self.from,
-            tracked: &surroundings.tracked_manifests(&self.component),
+            tracked: &surroundings.tracked_manifests(&self.component)?,
             sequence: self.sequence,
             known_sequence,
             requires,

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use groundswell_delta::{ChunkRef, Entry, EntryKind, Private, Tree, TreePath};
+use groundswell_protocol::transfer::{PIECE_BYTES, PieceHashes};
 use tempfile::TempDir;
 
 use super::injection::{Failure, with_failure};
 use super::*;
 use crate::LARGE_BYTES;
 use crate::slots::FileAccess::{ReadOnly, Writable};
-use crate::store::blobs::{BlobStore, StoreLimits};
+use crate::store::blobs::{BlobStore, PartialBlob, StoreLimits};
 
 static WEIGHTS: LazyLock<Vec<u8>> = LazyLock::new(|| noise(1, LARGE_BYTES.try_into().unwrap()));
 static CHUNKS: LazyLock<Vec<(Digest, &[u8])>> =
@@ -123,6 +124,62 @@ fn a_transfer_resumes_after_a_crash_and_fetches_only_what_was_damaged() {
     assert_eq!(machine.store.digests().len(), CHUNKS.len() - 1);
     machine.store.import_unsynced(early[0].0, early[0].1).unwrap();
     assert!(fs::read(machine.stage("web", &tree("one", None), ReadOnly).unwrap()).unwrap() == *WEIGHTS);
+}
+
+fn write_pieces(partial: &PartialBlob, pieces: impl Iterator<Item = u32>) {
+    for piece in pieces {
+        let data = WEIGHTS.chunks(PIECE_BYTES as usize).nth(piece as usize).unwrap();
+        partial.write(piece, data.to_vec()).unwrap();
+    }
+}
+
+#[test]
+fn pieces_and_chunks_fill_one_file_and_neither_is_lost_in_a_restart() {
+    let dir = tempdir().unwrap();
+    let hashes = Arc::new(PieceHashes::of(&WEIGHTS).unwrap());
+    let file = hashes.blob();
+    let machine = Machine::start(&dir);
+    let assembly = inode(&machine.upload(&CHUNKS[..1]));
+    assert!(machine.store.is_worth_fetching_whole(&file, LARGE_BYTES - CHUNK_BYTES_MAX as u64));
+    assert!(!machine.store.is_worth_fetching_whole(&file, LARGE_BYTES / 2));
+    assert_eq!(machine.store.servable_pieces(&file), None, "nobody could verify them");
+
+    let partial = machine.store.partial(file, LARGE_BYTES).unwrap();
+    partial.set_piece_hashes(Arc::clone(&hashes)).unwrap();
+    write_pieces(&partial, 4..9);
+    assert!(machine.store.read(&CHUNKS[1].0).unwrap().is_some() && !machine.store.is_complete(&CHUNKS[2].0));
+    drop((partial, machine));
+
+    let machine = Machine::start(&dir);
+    let partial = machine.store.partial(file, LARGE_BYTES).unwrap();
+    assert!(partial.held().iter().eq(0..9));
+    write_pieces(&partial, 9..hashes.pieces());
+    partial.finish().unwrap();
+    assert_eq!(machine.store.total_bytes(), LARGE_BYTES);
+    let path = machine.stage("web", &tree("one", None), ReadOnly).unwrap();
+    assert!(inode(&path) == assembly && fs::read(&path).unwrap() == *WEIGHTS);
+    assert_eq!(machine.slots.locate_file(&file).unwrap().path, path);
+    assert_eq!(fs::read_dir(dir.path().join("blobs/outlines")).unwrap().count(), 0);
+}
+
+#[test]
+fn a_damaged_piece_of_an_assembly_is_neither_served_nor_staged() {
+    let dir = tempdir().unwrap();
+    let machine = Machine::start(&dir);
+    let assembly = machine.upload(&CHUNKS);
+    let file = Digest::of(&WEIGHTS);
+    let hashes = machine.store.assembly_hashes(&file).unwrap().unwrap();
+    damage(&assembly);
+    // Its table vouches for the pieces, so only the hash of the file can tell.
+    machine.store.partial(file, LARGE_BYTES).unwrap().finish().unwrap();
+    assert!(machine.stage("web", &tree("one", None), ReadOnly).unwrap_err().lacks_chunk());
+
+    machine.upload(&CHUNKS[..1]);
+    damage(&assembly);
+    assert!(machine.store.read_assembled_piece(&hashes, 4).unwrap().is_some());
+    assert!(machine.store.read_assembled_piece(&hashes, 0).is_err());
+    assert!(machine.store.assembled_pieces(&file).unwrap().1.iter().eq(4..hashes.pieces()));
+    assert!(!machine.store.is_complete(&CHUNKS[0].0));
 }
 
 #[test]

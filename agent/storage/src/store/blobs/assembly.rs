@@ -4,16 +4,20 @@
 //! assemblies/<hex>-<bytes>          the file, allocated at its full size
 //! assemblies/<hex>-<bytes>.chunks   for each chunk: its digest, its size (4 bytes, little-endian), and 1 if it is here
 //! ```
+//! The file may also arrive as one blob, piece by piece. A chunk is then marked once all of its pieces are here.
+//!
 //! The table is written after the file and removed before it. Every read is verified, so a wrong mark costs a fetch.
 
 use std::fs::{self, File};
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
+use groundswell_protocol::transfer::{PIECE_BYTES, piece_range};
 use groundswell_release::disk::{parent, sync_directory};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
@@ -31,6 +35,8 @@ pub(super) struct Assembly {
     pub(super) path: PathBuf,
     pub(super) since: Instant,
     chunks: Vec<(Digest, u32)>,
+    /// Where each chunk begins.
+    offsets: Vec<u64>,
 }
 
 /// Where a chunk belongs in an assembly.
@@ -49,8 +55,13 @@ pub(super) enum Durability {
 
 impl Assembly {
     pub(super) fn new(path: PathBuf, digest: Digest, chunks: Vec<(Digest, u32)>) -> Self {
-        let bytes = chunks.iter().map(|(_, bytes)| u64::from(*bytes)).sum();
-        Self { digest, bytes, path, since: Instant::now(), chunks }
+        let mut offsets = Vec::with_capacity(chunks.len());
+        let mut bytes = 0;
+        for (_, chunk_bytes) in &chunks {
+            offsets.push(bytes);
+            bytes += u64::from(*chunk_bytes);
+        }
+        Self { digest, bytes, path, since: Instant::now(), chunks, offsets }
     }
 
     /// Creates its files. Chunks arrive in any order, and would scatter a sparse file all over the disk.
@@ -91,12 +102,19 @@ impl Assembly {
 
     /// Returns the places of its chunks, in order.
     pub(super) fn places(self: &Arc<Self>) -> impl Iterator<Item = Place> {
-        let mut offset = 0;
-        self.chunks.iter().enumerate().map(move |(row, (_, bytes))| {
-            let place = Place { assembly: Arc::clone(self), offset, row };
-            offset += u64::from(*bytes);
-            place
-        })
+        self.places_in(0..self.bytes)
+    }
+
+    /// Returns the places that have a part of this piece of the file.
+    pub(super) fn places_of_piece(self: &Arc<Self>, piece: u32) -> impl Iterator<Item = Place> {
+        let (offset, length) = piece_range(self.bytes, piece).unwrap_or_default();
+        self.places_in(offset..offset + u64::from(length))
+    }
+
+    fn places_in(self: &Arc<Self>, bytes: Range<u64>) -> impl Iterator<Item = Place> {
+        let first = self.offsets.partition_point(|offset| *offset <= bytes.start).saturating_sub(1);
+        let end = self.offsets.partition_point(|offset| *offset < bytes.end);
+        (first..end).map(|row| Place { assembly: Arc::clone(self), offset: self.offsets[row], row })
     }
 
     /// Writes chunks, and then marks them.
@@ -110,9 +128,9 @@ impl Assembly {
             file.sync_data()?;
         }
 
-        let table = File::options().write(true).open(self.table_path())?;
+        let table = self.open_table()?;
         for (place, _) in chunks {
-            table.write_all_at(&[1], place.mark_offset())?;
+            place.mark(&table)?;
         }
         if durability == Durability::Synced {
             table.sync_data()?;
@@ -126,6 +144,10 @@ impl Assembly {
             optional(fs::remove_file(path))?;
         }
         Ok(())
+    }
+
+    pub(super) fn open_table(&self) -> io::Result<File> {
+        File::options().write(true).open(self.table_path())
     }
 
     fn table_path(&self) -> PathBuf {
@@ -142,8 +164,19 @@ impl Place {
         self.assembly.chunks[self.row].1.into()
     }
 
+    /// Returns the pieces of the file that have a part of it.
+    pub(super) fn pieces(&self) -> Range<u32> {
+        let piece_bytes = u64::from(PIECE_BYTES);
+        let number = |piece: u64| u32::try_from(piece).unwrap_or(u32::MAX);
+        number(self.offset / piece_bytes)..number((self.offset + self.bytes()).div_ceil(piece_bytes))
+    }
+
+    pub(super) fn mark(&self, table: &File) -> io::Result<()> {
+        table.write_all_at(&[1], self.mark_offset())
+    }
+
     pub(super) fn unmark(&self) -> io::Result<()> {
-        File::options().write(true).open(self.assembly.table_path())?.write_all_at(&[0], self.mark_offset())
+        self.assembly.open_table()?.write_all_at(&[0], self.mark_offset())
     }
 
     fn mark_offset(&self) -> u64 {

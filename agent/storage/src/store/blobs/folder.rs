@@ -217,6 +217,14 @@ impl Folder {
         PieceHashes::checked(*digest, bytes, values).ok()
     }
 
+    pub(super) fn has_piece_hashes(&self, digest: &Digest, bytes: u64) -> bool {
+        self.piece_hashes_path(digest, bytes).exists()
+    }
+
+    pub(super) fn remove_piece_hashes(&self, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
+        self.remove(&self.piece_hashes_path(digest, bytes))
+    }
+
     /// Caches piece hashes for later runs. They are verified on load, so no sync is needed.
     pub(super) fn save_piece_hashes(&self, hashes: &PieceHashes) -> Result<(), StoreError> {
         if hashes.values().is_empty() {
@@ -230,12 +238,12 @@ impl Folder {
     }
 
     pub(super) fn remove_complete(&self, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
-        self.remove(&self.piece_hashes_path(digest, bytes))?;
+        self.remove_piece_hashes(digest, bytes)?;
         self.remove(&self.complete_path(digest, bytes))
     }
 
     pub(super) fn remove_partial(&self, digest: &Digest, bytes: u64) -> Result<(), StoreError> {
-        self.remove(&self.piece_hashes_path(digest, bytes))?;
+        self.remove_piece_hashes(digest, bytes)?;
         self.remove(&self.partial_path(digest, bytes))
     }
 

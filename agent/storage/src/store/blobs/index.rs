@@ -1,16 +1,17 @@
 //! The blob store's in-memory state: sizes, quota reservations, verification flags and cached piece hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use groundswell_protocol::digest::Digest;
-use groundswell_protocol::transfer::PieceHashes;
+use groundswell_protocol::transfer::{PieceHashes, PieceSet, piece_count};
 
 use super::assembly::{Assembly, Place};
 use super::error::StoreError;
 
-/// Blobs whose piece hashes are cached. An entry takes 10 KiB for a 20 MB blob, and 2 MiB at most.
+/// Blobs whose piece hashes are cached. An entry takes 10 KiB for a 20 MB blob, and 15 MiB at most.
 const CACHE_ENTRIES_MAX: usize = 64;
 
 /// How many hashes all entries may hold together: 4 MiB of them.
@@ -39,6 +40,10 @@ pub(super) struct Index {
     partial: BTreeSet<(Digest, u64)>,
     /// The assemblies, by the digest of their file.
     assemblies: BTreeMap<Digest, Arc<Assembly>>,
+    /// For each of them, the pieces of its file that are here.
+    assembled_pieces: BTreeMap<Digest, PieceSet>,
+    /// Those of which every piece was verified as it was written, in this run.
+    verified_assemblies: BTreeSet<Digest>,
     /// One place for each of their chunks, whether it has arrived or not.
     places: BTreeMap<Digest, Place>,
     /// Partial blobs that have a writer.
@@ -65,6 +70,8 @@ impl Index {
                 .collect(),
             partial: partial.into_iter().collect(),
             assemblies: BTreeMap::new(),
+            assembled_pieces: BTreeMap::new(),
+            verified_assemblies: BTreeSet::new(),
             places: BTreeMap::new(),
             open: BTreeSet::new(),
             piece_hashes: BTreeMap::new(),
@@ -152,6 +159,9 @@ impl Index {
 
     pub(super) fn forget_complete(&mut self, digest: &Digest) {
         self.piece_hashes.remove(digest);
+        if let Some(place) = self.filled_place(digest) {
+            self.forget_pieces(&place.assembly.digest, place.pieces());
+        }
         if let Some(complete) = self.complete.remove(digest)
             && !complete.is_placed
         {
@@ -162,6 +172,7 @@ impl Index {
     /// Adds an assembly, and counts its size. `marks` says which of its chunks are here.
     pub(super) fn insert_assembly(&mut self, assembly: Assembly, marks: &[bool]) {
         let assembly = Arc::new(assembly);
+        self.assembled_pieces.insert(assembly.digest, PieceSet::none(piece_count(assembly.bytes)));
         for (row, place) in assembly.places().enumerate() {
             let chunk = place.chunk();
             if marks.get(row) == Some(&true) && !self.complete.contains_key(&chunk) {
@@ -183,6 +194,8 @@ impl Index {
             }
         }
         self.places.retain(|_, place| place.assembly.digest != *file);
+        self.assembled_pieces.remove(file);
+        self.verified_assemblies.remove(file);
         self.release(assembly.bytes);
         Some(assembly)
     }
@@ -218,6 +231,49 @@ impl Index {
         let blob =
             CompleteBlob { bytes: place.bytes(), checked: false, since: Instant::now(), is_placed: true };
         self.complete.entry(chunk).or_insert(blob);
+
+        for piece in place.pieces() {
+            let is_covered = place.assembly.places_of_piece(piece).all(|other| self.is_filled(&other));
+            if is_covered && let Some(pieces) = self.assembled_pieces.get_mut(&place.assembly.digest) {
+                pieces.insert(piece);
+            }
+        }
+    }
+
+    pub(super) fn assembled_pieces(&self, file: &Digest) -> Option<&PieceSet> {
+        self.assembled_pieces.get(file)
+    }
+
+    /// Adds a piece that was written to an assembly, and returns the places that it completes. Returns `None` if the
+    /// assembly is gone.
+    pub(super) fn insert_piece(&mut self, assembly: &Arc<Assembly>, piece: u32) -> Option<Vec<Place>> {
+        self.assemblies.get(&assembly.digest).filter(|present| Arc::ptr_eq(present, assembly))?;
+        let pieces = self.assembled_pieces.get_mut(&assembly.digest)?;
+        pieces.insert(piece);
+        let is_complete = |place: &Place| place.pieces().all(|other| pieces.contains(other));
+        let completed: Vec<Place> = assembly.places_of_piece(piece).filter(is_complete).collect();
+        for place in &completed {
+            self.insert_placed(place);
+        }
+        Some(completed)
+    }
+
+    pub(super) fn forget_pieces(&mut self, file: &Digest, forgotten: Range<u32>) {
+        self.verified_assemblies.remove(file);
+        let Some(pieces) = self.assembled_pieces.get_mut(file) else { return };
+        for piece in forgotten {
+            pieces.remove(piece);
+        }
+    }
+
+    pub(super) fn set_verified(&mut self, file: Digest) {
+        if self.assembled_pieces.get(&file).is_some_and(PieceSet::is_full) {
+            self.verified_assemblies.insert(file);
+        }
+    }
+
+    pub(super) fn is_verified(&self, file: &Digest) -> bool {
+        self.verified_assemblies.contains(file)
     }
 
     pub(super) fn has_partial(&self, digest: Digest, bytes: u64) -> bool {

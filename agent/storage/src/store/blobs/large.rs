@@ -119,6 +119,10 @@ impl BlobStore {
     ) -> io::Result<bool> {
         let Some(assembly) = self.inner.index().assembly(digest) else { return Ok(false) };
         let file = File::options().read(true).write(true).open(&assembly.path)?;
+        if self.inner.index().is_verified(digest) {
+            file.sync_data()?;
+            return Ok(true);
+        }
         for place in assembly.places() {
             if self.inner.index().is_filled(&place) {
                 continue;
@@ -145,6 +149,7 @@ impl BlobStore {
     pub(crate) fn remove_assembly(&self, file: &Digest) -> Result<(), StoreError> {
         let _turn = self.inner.allocating.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(assembly) = self.inner.index().forget_assembly(file) else { return Ok(()) };
+        self.inner.folder.remove_piece_hashes(file, assembly.bytes)?;
         assembly.remove().during("remove", &assembly.path)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A blob becomes visible only when it is complete, verified and on disk. A crash leaves only complete blobs and
 //! resumable partial ones. Small blobs from peers are not synced: see `small`. The chunks of a large file share one
-//! file: see `large`.
+//! file: see `large` and `whole`.
 //!
 //! **Corrupt data is never returned.** [`BlobStore::open_blob`] verifies a blob once per run, [`BlobStore::read`] every
 //! time, and [`BlobStore::read_piece`] checks each piece against its hash. A blob that fails is removed and reported as
@@ -19,6 +19,7 @@ mod partial;
 mod small;
 #[cfg(test)]
 mod tests;
+mod whole;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -30,6 +31,7 @@ use std::time::Instant;
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{PieceHashes, PieceHashesBuilder, piece_range};
+use groundswell_release::disk::hash_pieces;
 
 pub use error::StoreError;
 pub use partial::PartialBlob;
@@ -83,9 +85,11 @@ impl BlobStore {
         let folder = Folder::open(directory)?;
         let complete = folder.scan_complete()?;
         let partial = folder.scan_partial()?;
-        folder.sweep_piece_hashes(&complete.iter().chain(&partial).copied().collect())?;
+        let assemblies = folder.scan_assemblies()?;
+        let files = assemblies.iter().map(|(assembly, _)| (assembly.digest, assembly.bytes));
+        folder.sweep_piece_hashes(&complete.iter().chain(&partial).copied().chain(files).collect())?;
         let mut index = Index::new(limits.total_bytes, complete, partial);
-        for (assembly, marks) in folder.scan_assemblies()? {
+        for (assembly, marks) in assemblies {
             index.insert_assembly(assembly, &marks);
         }
         Ok(Self { inner: Arc::new(Inner { folder, index: Mutex::new(index), allocating: Mutex::default() }) })
@@ -338,16 +342,14 @@ impl Inner {
 
 /// Computes the piece hashes and digest of a file range.
 pub fn hash_file_range(file: &File, offset: u64, bytes: u64) -> Result<PieceHashes, StoreError> {
-    let mut builder = PieceHashesBuilder::new(bytes)?;
-    let mut at = offset;
-    while let Some(length) = builder.next_length().filter(|length| *length > 0) {
-        // Optimised for size, `Vec::resize` would write the zeros one by one.
-        let mut data = vec![0; length as usize];
-        file.read_exact_at(&mut data, at).map_err(StoreError::Source)?;
-        builder.push(&data)?;
-        at += u64::from(length);
-    }
-    Ok(builder.finish()?)
+    hash_pieces(bytes, |piece, at| file.read_exact_at(piece, offset + at)).map_err(StoreError::Source)
+}
+
+fn read_verified(file: &File, hashes: &PieceHashes, piece: u32) -> Option<Vec<u8>> {
+    let (offset, length) = piece_range(hashes.bytes(), piece)?;
+    let mut data = vec![0; length as usize];
+    file.read_exact_at(&mut data, offset).ok()?;
+    hashes.verify(piece, &data).then_some(data)
 }
 
 /// Copies a blob into `file`, checks its size and digest, and returns its piece hashes.

@@ -2,6 +2,7 @@
 //!
 //! There is no log of written pieces. Resuming verifies each piece on disk against its hash, which also catches torn
 //! writes. A single piece, or a chunk of an assembly, stays in memory until finished, and so costs one write.
+//! The file of an assembly is written in place.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -10,12 +11,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::transfer::{
-    BLOB_BYTES_MAX, PIECE_BYTES, PieceHashes, PieceHashesError, PieceSet, piece_count, piece_range,
+    BLOB_BYTES_MAX, PIECE_BYTES, PieceHashes, PieceHashesError, PieceSet, piece_count,
 };
 use rustix::fs::SeekFrom;
 
+use super::assembly::Assembly;
 use super::error::{IoContext, StoreError};
-use super::{BlobStore, Inner, SMALL_BYTES_MAX};
+use super::{BlobStore, Inner, SMALL_BYTES_MAX, read_verified};
+
+/// After so many pieces, a blob is synced. The disk then works while the rest arrives, and not only at the end.
+const SYNCED_EVERY: u32 = 1024;
 
 /// An unfinished blob. Dropping it keeps what is on disk for the next [`BlobStore::partial`].
 pub struct PartialBlob {
@@ -28,18 +33,36 @@ pub struct PartialBlob {
 struct PartialState {
     piece_hashes: Option<Arc<PieceHashes>>,
     held: PieceSet,
+    /// Some of those are held on the word of an assembly's table.
+    has_unverified: bool,
     storage: Storage,
 }
 
 enum Storage {
     /// The pieces, in order. Those that have not arrived are empty.
     Memory(Vec<Vec<u8>>),
-    Disk {
-        file: Arc<File>,
-        path: PathBuf,
-    },
+    Disk(Arc<PartialFile>),
     /// Finished: the store has it.
     Stored,
+}
+
+struct PartialFile {
+    file: File,
+    path: PathBuf,
+    /// Set if this is the file of an assembly. It comes with its open table.
+    assembly: Option<(Arc<Assembly>, File)>,
+}
+
+impl PartialFile {
+    /// Tells an assembly of a piece that is in its file.
+    fn note_piece(&self, store: &Inner, piece: u32) -> Result<(), StoreError> {
+        let Some((assembly, table)) = &self.assembly else { return Ok(()) };
+        let completed = store.index().insert_piece(assembly, piece);
+        for place in completed.ok_or(StoreError::Damaged { digest: assembly.digest })? {
+            place.mark(table).during("write the table of", &self.path)?;
+        }
+        Ok(())
+    }
 }
 
 impl BlobStore {
@@ -118,13 +141,19 @@ impl PartialBlob {
         }
         // The lock is not held while the disk is written.
         let target = match &self.state().storage {
-            Storage::Disk { file, path } => Some((file.clone(), path.clone())),
+            Storage::Disk(target) => Some(Arc::clone(target)),
             Storage::Memory(_) | Storage::Stored => None,
         };
-        if let Some((file, path)) = target {
+        if let Some(target) = target {
             let offset = u64::from(piece) * u64::from(PIECE_BYTES);
-            file.write_all_at(&data, offset).during("write", &path)?;
-            self.state().held.insert(piece);
+            target.file.write_all_at(&data, offset).during("write", &target.path)?;
+            target.note_piece(&self.store, piece)?;
+            let mut state = self.state();
+            let is_due = state.held.insert(piece) && state.held.held().is_multiple_of(SYNCED_EVERY);
+            drop(state);
+            if is_due {
+                target.file.sync_data().during("sync", &target.path)?;
+            }
             return Ok(());
         }
         let mut state = self.state();
@@ -138,44 +167,53 @@ impl PartialBlob {
     /// Reads and verifies a piece; `None` if absent. A corrupt piece is dropped and reported as
     /// [`StoreError::Damaged`].
     pub fn read(&self, piece: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        let (file, hashes) = {
+        let (source, hashes) = {
             let state = self.state();
             if !state.held.contains(piece) {
                 return Ok(None);
             }
             match (&state.storage, &state.piece_hashes) {
                 (Storage::Memory(pieces), _) => return Ok(pieces.get(piece as usize).cloned()),
-                (Storage::Disk { file, .. }, Some(piece_hashes)) => (file.clone(), piece_hashes.clone()),
-                (Storage::Disk { .. }, None) => return Ok(None),
+                (Storage::Disk(source), Some(piece_hashes)) => (Arc::clone(source), piece_hashes.clone()),
+                (Storage::Disk(_), None) => return Ok(None),
                 (Storage::Stored, _) => {
                     drop(state);
                     return BlobStore { inner: self.store.clone() }.read_piece(&self.digest, piece);
                 }
             }
         };
-        match read_verified(&file, &hashes, piece) {
-            Some(data) => Ok(Some(data)),
-            None => {
-                self.state().held.remove(piece);
-                Err(StoreError::Damaged { digest: self.digest })
+        if let Some(data) = read_verified(&source.file, &hashes, piece) {
+            return Ok(Some(data));
+        }
+        self.state().held.remove(piece);
+        match &source.assembly {
+            Some((assembly, _)) => {
+                Err(BlobStore { inner: self.store.clone() }.discard_piece(assembly, piece))
             }
+            None => Err(StoreError::Damaged { digest: self.digest }),
         }
     }
 
-    /// Publishes the blob as complete. Fails if pieces are missing, and may be retried after any error.
+    /// Publishes the blob as complete, or leaves it in its assembly. Fails if pieces are missing, and may be retried
+    /// after any error.
     pub fn finish(&self) -> Result<(), StoreError> {
         let mut state = self.state();
         if !state.held.is_full() {
             let why = format!("only {:?} pieces are here", state.held);
             return Err(StoreError::WrongContent { expected: self.digest, why });
         }
-        match &mut state.storage {
+        match &state.storage {
             Storage::Stored => return Ok(()),
             Storage::Memory(pieces) => {
                 BlobStore { inner: self.store.clone() }.insert_unsynced(self.digest, &pieces.concat())?;
             }
-            Storage::Disk { file, .. } => {
-                self.store.folder.promote(file, &self.digest, self.bytes)?;
+            Storage::Disk(target) if target.assembly.is_some() => {
+                if !state.has_unverified {
+                    self.store.index().set_verified(self.digest);
+                }
+            }
+            Storage::Disk(target) => {
+                self.store.folder.promote(&target.file, &self.digest, self.bytes)?;
                 self.store.index().complete_partial(self.digest, self.bytes);
             }
         }
@@ -203,8 +241,13 @@ impl PartialState {
             return Ok(Self {
                 piece_hashes: PieceHashes::single(digest, bytes).map(Arc::new),
                 held,
+                has_unverified: false,
                 storage,
             });
+        }
+        let assembly = store.index().assembly(&digest).filter(|assembly| assembly.bytes == bytes);
+        if let Some(assembly) = assembly {
+            return Self::open_assembly(store, assembly);
         }
         let path = store.folder.partial_path(&digest, bytes);
         if !store.index().has_partial(digest, bytes) {
@@ -220,8 +263,30 @@ impl PartialState {
             }
         })?;
         let hashes = store.folder.load_piece_hashes(&digest, bytes).map(Arc::new);
-        let held = hashes.as_deref().map_or(held, |hashes| pieces_on_disk(&file, hashes));
-        Ok(Self { piece_hashes: hashes, held, storage: Storage::Disk { file: Arc::new(file), path } })
+        let found = hashes.as_deref().map(|hashes| pieces_on_disk(&file, hashes, &held));
+        let storage = Storage::Disk(Arc::new(PartialFile { file, path, assembly: None }));
+        Ok(Self { piece_hashes: hashes, held: found.unwrap_or(held), has_unverified: false, storage })
+    }
+
+    /// Begins with the pieces that chunks have filled, and those that an earlier run has left between them.
+    fn open_assembly(store: &Inner, assembly: Arc<Assembly>) -> Result<Self, StoreError> {
+        let Assembly { digest, bytes, .. } = *assembly;
+        let path = assembly.path.clone();
+        let file = OpenOptions::new().read(true).write(true).open(&path).during("open", &path)?;
+        let table = assembly.open_table().during("open the table of", &path)?;
+        let target = PartialFile { file, path, assembly: Some((assembly, table)) };
+
+        let known = store.index().assembled_pieces(&digest).cloned();
+        let mut held = known.ok_or(StoreError::Damaged { digest })?;
+        let has_unverified = held.held() > 0;
+        let hashes = store.folder.load_piece_hashes(&digest, bytes).map(Arc::new);
+        if let Some(hashes) = &hashes {
+            for piece in pieces_on_disk(&target.file, hashes, &held).iter() {
+                target.note_piece(store, piece)?;
+                held.insert(piece);
+            }
+        }
+        Ok(Self { piece_hashes: hashes, held, has_unverified, storage: Storage::Disk(Arc::new(target)) })
     }
 }
 
@@ -232,8 +297,8 @@ fn open_sized(path: &std::path::Path, bytes: u64) -> Result<File, StoreError> {
     Ok(file)
 }
 
-/// The pieces that verify; holes of the sparse file are skipped unread.
-fn pieces_on_disk(file: &File, hashes: &PieceHashes) -> PieceSet {
+/// The pieces that verify, beyond the `known` ones. Holes of the sparse file are skipped unread.
+fn pieces_on_disk(file: &File, hashes: &PieceHashes, known: &PieceSet) -> PieceSet {
     let mut held = PieceSet::none(hashes.pieces());
     let mut at = 0;
     // A file system without `SEEK_DATA` support reports everything as data.
@@ -243,17 +308,10 @@ fn pieces_on_disk(file: &File, hashes: &PieceHashes) -> PieceSet {
         if piece >= hashes.pieces() {
             break;
         }
-        if read_verified(file, hashes, piece).is_some() {
+        if !known.contains(piece) && read_verified(file, hashes, piece).is_some() {
             held.insert(piece);
         }
         at = (first + 1) * u64::from(PIECE_BYTES);
     }
     held
-}
-
-fn read_verified(file: &File, hashes: &PieceHashes, piece: u32) -> Option<Vec<u8>> {
-    let (offset, length) = piece_range(hashes.bytes(), piece)?;
-    let mut data = vec![0; length as usize];
-    file.read_exact_at(&mut data, offset).ok()?;
-    hashes.verify(piece, &data).then_some(data)
 }
