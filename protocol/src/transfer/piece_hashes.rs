@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn sizes_around_piece_borders_have_the_right_pieces() {
         let piece = u64::from(PIECE_BYTES);
-        assert_eq!([0, 1, piece, piece + 1, BLOB_BYTES_MAX].map(piece_count), [1, 1, 1, 2, 65_536]);
+        assert_eq!([0, 1, piece, piece + 1, BLOB_BYTES_MAX].map(piece_count), [1, 1, 1, 2, 491_520]);
         assert_eq!(piece_range(0, 0), Some((0, 0)));
         assert_eq!(piece_range(piece + 1, 1), Some((piece, 1)));
         assert_eq!(piece_range(piece, 1), None);

@@ -347,9 +347,11 @@ impl Fetches {
         for blob in stored {
             context.report(TransferEvent::Stored { blob });
         }
-        // The others are files that have gained chunks.
         for blob in blobs {
-            self.recheck(*blob, context);
+            // Such a file has gained chunks.
+            if self.fetches.contains_key(blob) && context.sources.store.assembled_pieces(blob).is_some() {
+                self.recheck(*blob, context);
+            }
         }
     }
 
