@@ -45,6 +45,7 @@ has_built() { compgen -G "m$1/components/web/slots/[0-9a-f]*.tree"; }
 is_confirmed() { has_switched "$1" "$before" && [ "m$1/components/web/anchor" -ef "m$1/components/web/active" ]; }
 # Files come and go while `du` counts.
 used() { du -sB1 "m$1" 2>/dev/null | cut -f1 || true; }
+cpu_ms() { status "$1" .counters.cpu_ms; }
 largest() { sort -n | tail -n 1; }
 
 generate() {
@@ -141,6 +142,7 @@ fi
 if wants swarm; then
     start $((${RECEIVERS:=8} + 1)) "${MIB:=16}"
     time_first_release swarm
+    echo "       CPU time of all agents since their start: $(on_all cpu_ms | awk '{ sum += $1 } END { print sum / 1000 }') s"
     stop
     compare_with "the bandwidth bound" "$(calculate "$bytes / $MIB / 2^20")"
     echo "       the transfer alone, without build, upload and trial:"

@@ -9,6 +9,7 @@ use groundswell_protocol::device::message::{Message, Sighting};
 use groundswell_protocol::digest::Digest;
 use groundswell_protocol::facts::RolloutId;
 use groundswell_protocol::identity::NodeId;
+use groundswell_protocol::node::Work;
 use groundswell_protocol::recording::{Effect, Effects};
 use groundswell_protocol::trust::manifest::Manifest;
 use groundswell_protocol::trust::names::ComponentName;
@@ -60,15 +61,21 @@ impl Hub {
 
     /// Fetches the files of those `releases` that are new, and lets go of releases that are no longer among them.
     /// It asks its links, and a release's further `sources`.
+    ///
+    /// A release waits while this machine is `staging` it. That brings the same bytes as a delta, packs or whole files.
     pub(crate) fn prefetch(
         &mut self,
         releases: &[(RolloutId, &Manifest)],
+        staging: &[Work],
         sources: impl Fn(RolloutId) -> Vec<NodeId>,
         content: &Content,
         peers: &Peers,
     ) {
         self.current.retain(|rollout, _| releases.iter().any(|(wanted, _)| wanted == rollout));
         for &(rollout, manifest) in releases {
+            if staging.iter().any(|work| work.rollout == rollout) {
+                continue;
+            }
             self.current.entry(rollout).or_insert_with(|| {
                 let task = tokio::spawn(fetch_until_complete(
                     manifest.clone(),

@@ -272,7 +272,8 @@ impl Agent {
         let sources = |rollout: RolloutId| {
             for_successors.get(&rollout).map(|kept| kept.sources.clone()).unwrap_or_default()
         };
-        self.hub.prefetch(&releases, sources, &self.staging.content, &self.links.peers);
+        let staging = self.staging.in_progress();
+        self.hub.prefetch(&releases, &staging, sources, &self.staging.content, &self.links.peers);
         self.hub.remember_done(&releases, |rollout| self.node.is_done(rollout));
     }
 }

@@ -11,7 +11,7 @@ use groundswell_api::messages::{FetchChoiceView, FetchMethod};
 use groundswell_api::network::Caps;
 use groundswell_config::TransferConfig;
 use groundswell_protocol::node::event::Stage;
-use groundswell_protocol::node::{Status, Work};
+use groundswell_protocol::node::{Recipe, Status, Work};
 use parking_lot::Mutex;
 
 /// Below 5 Mbit/s other programs probably need the bandwidth too.
@@ -101,7 +101,13 @@ impl fmt::Display for Estimate {
 pub(super) struct Choices(Arc<Mutex<Vec<FetchChoiceView>>>);
 
 impl Choices {
-    pub(super) fn record(&self, work: &Work, method: FetchMethod, why: String) {
+    pub(super) fn record(&self, work: &Work, method: FetchMethod, mut why: String) {
+        if let (FetchMethod::Delta, Recipe::Deltas { steps, .. }) = (method, &work.recipe)
+            && steps.len() > 1
+        {
+            why = format!("a chain of {}; {why}", steps.len());
+        }
+
         let mut choices = self.0.lock();
         choices.retain(|choice| choice.component != work.component);
         choices.push(FetchChoiceView {

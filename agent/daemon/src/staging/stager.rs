@@ -70,7 +70,8 @@ impl Stager {
             }
             (Recipe::Chunks, _) => {
                 if !choices.has_chosen_chunks(work) {
-                    choices.record(work, FetchMethod::Chunks, "no delta can be used here".to_owned());
+                    let why = "the release has no smaller delta from a version on this machine";
+                    choices.record(work, FetchMethod::Chunks, why.to_owned());
                 }
                 self.build(work, Arc::default()).await
             }

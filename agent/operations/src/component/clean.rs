@@ -71,7 +71,7 @@ pub fn summary(report: &CleanReport) -> String {
     let versions = count(removed, "version");
     let freed = bytes(report.freed_bytes);
     if removed == 0 {
-        "nothing to remove".to_owned()
+        "no version to remove".to_owned()
     } else if report.dry_run {
         format!("would remove {versions} and free {freed}")
     } else {

@@ -193,7 +193,7 @@ fn old_versions_go_by_the_rule_and_never_the_two_that_are_needed() {
         install(&fleet, number);
     }
     fleet.until_output("component history web", |text| text.contains(" gone "));
-    fleet.says("component clean", 0, &["stays within the limits", "nothing to remove"]);
+    fleet.says("component clean", 0, &["stays within the limits", "no version to remove"]);
     fleet.says("component clean --dry-run --bytes 1B", 0, &["limit on bytes", "would remove 2 versions"]);
     fleet.says("component clean --dry-run --age 1s", 0, &["would go over the limit on age"]);
     assert_eq!(places(), ["gone", "on_disk", "on_disk", "fallback", "active"]);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use groundswell_protocol::digest::Digest;
 use rustix::process::Signal;
 
-use super::devices::noise;
+use super::devices::{OFTEN, join_device, noise};
 use crate::rollouts::trees;
 use crate::support::{Fleet, SLEEPS, until};
 
@@ -189,4 +189,22 @@ fn what_no_peer_serves_of_a_whole_file_comes_as_chunks() {
     until("the version", || fleet.machine("b").data("components/web/active").exists());
     assert_has(&fleet, "b", &content);
     assert!(fetched_by(&fleet, "b") < FILE_BYTES + (1 << 20));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_hub_fetches_a_file_once_for_itself_and_for_its_devices() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    join_device(&mut fleet, "k", OFTEN);
+    fleet.admit(&["k"]);
+    fleet.until_prints("status @b", "devices 1 of 1 on");
+    fleet.stop("k", Signal::TERM);
+    sign(&fleet, &weights());
+    // A budget rules out the fetch during the upload, which would leave nothing to fetch twice.
+    fleet.ok("release publish web-1.release --egress 3x @a");
+    fleet.until_status("b", "the version", |status| !status.swarm.choices.is_empty());
+    assert!(fetched_by(&fleet, "b") < FILE_BYTES + (1 << 20));
+
+    fleet.start("k");
+    fleet.until_status("k", "the version", |status| !status.swarm.choices.is_empty());
 }
