@@ -120,11 +120,11 @@ fn an_environment_follows_the_deltas_of_another_but_no_stick_carries_those() {
         &[("table", &table(2)), ("only-here", &noise(9, SECRET_BYTES))],
         "--ring staging",
     );
-    let before = fleet.status("b").counters.downloaded_bytes;
     release_with(&fleet, 3, &[("table", &table(3))], both);
     fleet.until_confirmed("web", "3");
-    let fetched = fleet.status("b").counters.downloaded_bytes - before;
-    assert!(fetched < CHAIN_BYTES_MAX, "{fetched}");
+    // Its bytes would not tell, since it also keeps a spare copy of what only `a` runs.
+    let choice = &fleet.status("b").swarm.choices[0];
+    assert!(choice.method == FetchMethod::Delta && choice.why.starts_with("a chain of 2"), "{choice:?}");
 
     fleet.ok("release export web --delta --out 3.swell @a");
     let exported = Exported::open(&fleet.path("3.swell")).unwrap();
