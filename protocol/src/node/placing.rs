@@ -31,6 +31,7 @@ use crate::time::Time;
 use crate::trust::census::Census;
 use crate::trust::directive::{Demand, Directive, GroupId};
 use crate::trust::names::ComponentName;
+use crate::version::AgentVersion;
 use crate::wire::frame::Frame;
 
 #[derive(Default)]
@@ -89,7 +90,9 @@ impl Active {
 
     /// Whether slow heartbeats will do. They are quick again as soon as one goes unanswered.
     fn is_at_rest(&self, now: Time) -> bool {
-        now >= self.changed_at + REPLICAS_REST_AFTER
+        // A grantor of 0.5.0 would take a replica at rest for silent, and leave it out of its lookups.
+        self.context.census.needs_agent >= AgentVersion::UNRELEASED
+            && now >= self.changed_at + REPLICAS_REST_AFTER
             && self.context.groups.values().all(|group| group.is_done && !group.is_changing)
             && self.claims().all(|claim| claim.is_at_rest(now, self.sent.0))
     }

@@ -14,6 +14,7 @@ use groundswell_protocol::placement::fit::{Capacity, Obstacle};
 use groundswell_protocol::placement::message::{Message, Usage};
 use groundswell_protocol::placement::status::GroupStatus;
 use groundswell_protocol::time::Span;
+use groundswell_protocol::trust::census::Census;
 use groundswell_protocol::trust::command::Instruction;
 use groundswell_protocol::trust::directive::{Demand, Directive};
 use groundswell_protocol::trust::manifest::{Changes, ComponentKind, Manifest};
@@ -23,7 +24,7 @@ use groundswell_protocol::version::AgentVersion;
 use groundswell_protocol::wire::frame::Frame;
 
 use super::fleet::Fleet;
-use super::fleet::fixtures::{plan, web};
+use super::fleet::fixtures::{Fixtures, plan, web};
 use super::fleet::labelled::{MINUTE, MONDAY, named};
 
 pub(crate) fn fleet(count: usize) -> Fleet {
@@ -156,10 +157,26 @@ fn a_release_that_raises_the_number_keeps_the_replicas_that_it_adds() {
 
 /// Returns a fleet of five with two replicas at rest, at some moment between two heartbeats.
 fn at_rest(phase_s: u64) -> Fleet {
-    let mut fleet = fleet(5);
+    let mut fixtures = Fixtures::new(5);
+    let Statement::Census(census) = &fixtures.census.statement else { unreachable!() };
+    let census = Census { needs_agent: AgentVersion::UNRELEASED, ..Census::clone(census) };
+    fixtures.census = Fact::sign(fixtures.fleet, Statement::Census(Arc::new(census)), &[&fixtures.enrol]);
+    let mut fleet = started(Fleet::of(fixtures));
     fleet.place("web", 1, exactly(2), &[], &[1, 2]);
     fleet.advance(Span::seconds(60 + phase_s));
     fleet
+}
+
+#[test]
+fn replicas_do_not_rest_while_a_grantor_may_be_of_the_version_before() {
+    let mut fleet = fleet(5);
+    fleet.place("web", 1, exactly(2), &[], &[1, 2]);
+    fleet.advance(MINUTE);
+    fleet.sent = Some(Vec::new());
+    fleet.advance(MINUTE);
+    let sent = fleet.sent.take().unwrap();
+    let heartbeats = sent.iter().filter(|frame| matches!(frame, Frame::Placement(Message::Heartbeat(_))));
+    assert!(heartbeats.count() >= 5 * 4 * 59);
 }
 
 #[test]
