@@ -533,7 +533,9 @@ impl Node {
                 let is_own = Some(round.boot) == self.signer.boot() && round.sent <= active.sent.0;
                 for desk in &mut active.desks {
                     let is_theirs = |verdict: &Verdict| desk.context.groups.contains_key(&verdict.group);
-                    if let Some(grantor) = desk.grantor.as_mut().filter(|_| verdicts.iter().any(is_theirs)) {
+                    if verdicts.iter().any(is_theirs)
+                        && let Some(grantor) = &mut desk.grantor
+                    {
                         grantor.take_answer(now, &from);
                     }
                 }

@@ -145,14 +145,16 @@ impl Agent {
             self.uplink.update_site(&self.node);
         }
         let site = || self.node.site_tree(work.rollout);
-        // A hub keeps only chunks for its devices.
-        let manifest =
-            find_manifest(&self.node, &work.component, work.rollout).filter(|_| self.device.is_none());
+        let whole_files = match find_manifest(&self.node, &work.component, work.rollout) {
+            // A hub keeps only chunks for its devices.
+            Some(manifest) if self.device.is_none() => manifest.whole_files.clone(),
+            _ => Vec::new(),
+        };
         let order = FetchOrder {
             work: work.clone(),
             access: self.components.file_access(&self.node, work),
             lane: self.node.lane_of(work.rollout),
-            whole_files: manifest.map(|manifest| manifest.whole_files.clone()).unwrap_or_default(),
+            whole_files,
         };
         let ended = self.staging.fetcher.fetch(order, &holders, site);
         self.keep_device_links();
