@@ -14,13 +14,23 @@ def c_library() -> str:
 
 
 def add_packages(folder: str) -> None:
-    """As in a virtual environment, they come after the standard library, and before the machine's own packages."""
+    """They come after the standard library, and before whatever is left of the machine's own packages."""
     before = list(sys.path)
     site.addsitedir(folder)
     added = [path for path in sys.path if path not in before]
     installed = (index for index, path in enumerate(before) if path.endswith(("site-packages", "dist-packages")))
     first = next(installed, len(before))
     sys.path[:] = before[:first] + added + before[first:]
+
+
+def hide_machines_packages(release: str) -> None:
+    """As in a virtual environment. Libraries import optional packages, and the machine's versions may not fit them."""
+    script = getattr(sys, "argv", [""])[0]
+    # A program that is installed on the machine needs what was installed with it.
+    if os.path.isfile(script) and not os.path.realpath(script).startswith(release + os.sep):
+        return
+    installed = {*site.getsitepackages(), site.getusersitepackages()}
+    sys.path[:] = [path for path in sys.path if path not in installed]
 
 
 def keep_bytecode(release: str) -> None:
@@ -72,6 +82,7 @@ def main() -> None:
         # Without a cache, the program only starts more slowly.
         pass
 
+    hide_machines_packages(os.path.dirname(here))
     django_guard = os.path.join(os.path.dirname(here), ".swell-django")
     if os.path.isdir(django_guard):
         site.addsitedir(django_guard)

@@ -182,6 +182,20 @@ fn a_machine_keeps_the_bytecode_of_the_releases_that_it_has() {
 }
 
 #[test]
+fn only_the_machines_own_programs_find_its_packages() {
+    let project = Project::new();
+    let packages = project.folder.join("release/.packages");
+    layout::write_start_files(&packages).unwrap();
+    let finds_them = "import site, sys; found = bool(set(site.getsitepackages()) & set(sys.path))";
+    project.write("release/server.py", &format!("{finds_them}; assert not found"));
+    project.write("usr/bin/tool", &format!("{finds_them}; assert found"));
+
+    for script in ["release/server.py", "usr/bin/tool"] {
+        project.run(Command::new("python3").env("PYTHONPATH", &packages).arg(project.folder.join(script)));
+    }
+}
+
+#[test]
 #[ignore = "needs package managers"]
 fn pip_alone_installs_from_a_folder_of_wheels() {
     let project = Project::with_wheels();
