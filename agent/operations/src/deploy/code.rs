@@ -185,9 +185,11 @@ impl<'a> Parts<'a> {
         let commit =
             image.as_ref().and_then(tag_as_commit).or_else(|| git::head(folder, &set_aside, &borrowed));
         if let Some(commit) = &commit {
-            if commit.has_changes {
+            // Before the first release, the files of `swell init` are new. The version says that too.
+            if commit.has_changes && !before.in_force.is_empty() {
                 self.contents.warnings.push("it has changes that are not committed".to_owned());
-            } else if code.draft.note.is_empty() {
+            }
+            if !commit.has_changes && code.draft.note.is_empty() {
                 code.draft.note.clone_from(&commit.subject);
             }
         }

@@ -161,6 +161,7 @@ impl Operation for ChangeMembers {
         notes.extend_from_slice(&relabel.notes);
         if let Some(survey) = survey {
             notes.extend(standbys::lost_under(&next.census, &survey.node, &survey.wording));
+            notes.extend(survey.describe_closed_hosts(&changes.leaving));
         }
         let retires_agent = status.as_ref().is_some_and(|status| changes.leaving.contains(&status.node.node));
         Ok(MembersPlan { next, details, relabel, retires_agent, risks, notes })

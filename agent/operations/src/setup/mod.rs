@@ -327,8 +327,10 @@ impl AddMachines {
 
         let mut failures = Vec::new();
         let mut members = Vec::new();
+        let names = context.names();
         for (installation, report) in joined {
-            let name = &installation.plan.name;
+            // A member keeps its name, by whichever address it was reached.
+            let name = names.name(&report.node).unwrap_or(&installation.plan.name);
             if admitted.unheard.contains(&report.node) && report.admitted {
                 let todo = "run `swell leave` there, which stops its services and keeps their data; then run this again";
                 let why = "it was a member, and has been retired";
@@ -354,7 +356,7 @@ impl AddMachines {
             let destination = &installation.machine.shell.destination;
             context.note_reached(destination, report.node);
             added.members.push(Member {
-                name: name.clone(),
+                name: name.to_owned(),
                 node: report.node,
                 agent: destination.to_string(),
                 is_new,
