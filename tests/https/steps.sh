@@ -37,7 +37,7 @@ END
         exit served - ended > 15
     }' deployed.txt || fail "that is over 15 s"
     all_say "308 https://shop.test/a?b" "http://shop.test/a?b" --write-out '%{http_code} %{redirect_url}'
-    eventually says "served by 3 fronts" swell status --all
+    eventually says "served by 3 ingresses" swell status --all
     says swell-_front ssh web-2 ps -o user:20= "$(front_of web-2)"
 }
 

@@ -91,7 +91,7 @@ impl OnFronts<'_> {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the services of {0} have different fronts, and share one certificate")]
+#[error("the services of {0} have different ingresses, and share one certificate")]
 pub struct DifferentFronts(String);
 
 /// Returns the certificates for a deployment's claims, in the order of their names.

@@ -16,11 +16,11 @@ use crate::routes::Claim;
 pub enum Objection {
     #[error("no public certificate authority issues a certificate for {0}")]
     PrivateName(String),
-    #[error("{name} has no front, since no machine is in {}", describe(.fronts))]
+    #[error("{name} has no ingress, since no machine is in {}", describe(.fronts))]
     NoFront { name: String, fronts: Select },
     #[error("{name} leads to the environment {before}, and would also lead to {added}")]
     OtherEnvironment { name: String, before: String, added: String },
-    #[error("{name} has no front in its own environment, so its key would go to {environment}")]
+    #[error("{name} has no ingress in its own environment, so its key would go to {environment}")]
     FrontedElsewhere { name: String, environment: String },
     #[error("{0} and {1} both claim {2}, and only the first in the alphabet would be served")]
     Taken(ComponentName, ComponentName, Host),

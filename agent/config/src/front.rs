@@ -25,7 +25,7 @@ struct FrontFile {
     for_others: bool,
     /// Where plain HTTP is redirected, and challenges are answered. A port alone is opened for IPv4 and IPv6. Default: 80.
     http: Option<Value>,
-    /// Where clients and other fronts connect by TLS. Default: 443.
+    /// Where clients and other ingresses connect by TLS. Default: 443.
     https: Option<Value>,
 }
 

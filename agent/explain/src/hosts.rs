@@ -33,7 +33,7 @@ pub struct HostRow {
     pub name: String,
     pub url: String,
     pub condition: Condition,
-    /// As in `served by 2 of 3 fronts`.
+    /// As in `served by 2 of 3 ingresses`.
     pub state: String,
     /// When the first of its fronts' certificates ends, as in `expires in 60 days`.
     pub expiry: String,
@@ -83,9 +83,9 @@ fn row(
     wording: &Wording,
 ) -> HostRow {
     let serving = fronts.iter().filter(|(_, report)| condition_of(report) >= Condition::AtRisk).count();
-    let all = count(fronts.len() as u64, "front");
+    let all = count(fronts.len() as u64, "ingress");
     let state = match fronts.len() {
-        0 => "no front has reported".to_owned(),
+        0 => "no ingress has reported".to_owned(),
         total if total == serving => format!("served by {all}"),
         _ => format!("served by {serving} of {all}"),
     };
@@ -136,7 +136,7 @@ fn obstacle_of(report: &HostReport) -> Option<&str> {
     match report.state {
         HostState::Serving if report.instances == 0 => Some("no instance is ready, so clients get 503"),
         HostState::NoCertificate => Some("it waits for a certificate"),
-        HostState::Starting => Some("the front is starting"),
+        HostState::Starting => Some("the ingress is starting"),
         _ => None,
     }
 }
@@ -163,7 +163,7 @@ mod tests {
     fn the_worst_front_and_the_earliest_end_speak_for_a_name() {
         let row = row_of(&["serving", "no_certificate", "backend"]);
         assert_eq!(row.condition, Condition::Failing);
-        assert_eq!(row.state, "served by 1 of 2 fronts");
+        assert_eq!(row.state, "served by 1 of 2 ingresses");
         assert!(row.expiry.starts_with("expires in 29"), "{}", row.expiry);
         assert_eq!(row.error.as_deref(), Some("on m1: it waits for a certificate"));
     }

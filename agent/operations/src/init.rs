@@ -376,7 +376,7 @@ fn check_takes_host(found: &Recognised, port: Option<u16>) -> Result<(), Problem
     }
     if port.is_some_and(|port| FRONT_PORTS.contains(&port)) {
         let todo = "leave --port out, and let the program listen on $PORT";
-        return Err(Problem::usage(what, "the front needs ports 80 and 443", todo));
+        return Err(Problem::usage(what, "the ingress needs ports 80 and 443", todo));
     }
     Ok(())
 }

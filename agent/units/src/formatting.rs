@@ -8,7 +8,11 @@ const TWO_DAYS: u64 = 2 * DAY;
 /// Writes a number with its noun: `1 node`, `2 nodes`.
 pub fn count(number: impl Into<u64>, thing: &str) -> String {
     let number = number.into();
-    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
+    if number == 1 {
+        return format!("1 {thing}");
+    }
+    let ending = if thing.ends_with("ss") { "es" } else { "s" };
+    format!("{number} {thing}{ending}")
 }
 
 /// Bytes in decimal units, three digits at least: `999 B`, `1.23 kB`, `45.6 MB`.

@@ -148,7 +148,7 @@ fn describe_hosts(addresses: &[Address], context: &Context, screen: Screen) -> S
             writeln!(text, "{} {url} does not work yet", screen.warn("waits  "))
         };
         if !address.is_served && address.obstacles.is_empty() {
-            text += "        all its fronts are off\n";
+            text += "        all its ingresses are off\n";
         }
         for (why, fronts) in address.obstacles.iter().take(MACHINES_SHOWN) {
             let _ = writeln!(text, "        not on {}: {why}", describe_members(fronts, &context.names()));

@@ -211,7 +211,7 @@ async fn why_invalid(order: &mut Order) -> Setback {
         && let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.clone())
     {
         let mut setback = Setback::from(problem);
-        setback.why.push_str("; it must reach a front on port 80, at each address of the name");
+        setback.why.push_str("; it must reach an ingress on port 80, at each address of the name");
         return setback;
     }
     general.map_or_else(|| useless("it calls the order invalid, and gives no reason"), Setback::from)

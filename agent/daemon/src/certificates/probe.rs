@@ -44,7 +44,7 @@ enum Fault {
     /// The exchange before the order tells it, if its agent runs.
     #[error("answers with another account, so its agent may be off")]
     OtherAccount,
-    #[error("answers {0}, and not as one of its fronts")]
+    #[error("answers {0}, and not as one of its ingresses")]
     Stranger(StatusCode),
     #[error("redirects in a way that Let's Encrypt does not follow: {0}")]
     Redirect(#[from] BadRedirect),
@@ -74,7 +74,7 @@ impl Miss {
 
     fn advice(&self, host: &str) -> String {
         if self.redirected_to.is_some() || matches!(self.fault, Fault::Redirect(_)) {
-            return format!("have that server pass {PATH} on to the fronts, without a redirect");
+            return format!("have that server pass {PATH} on to the ingresses, without a redirect");
         }
         match self.fault {
             Fault::Silent(_) => format!(
@@ -82,7 +82,7 @@ impl Miss {
                  that address, add `127.0.0.1 {host}` to its /etc/hosts"
             ),
             _ => format!(
-                "point its A and AAAA records at its fronts, or have that server pass {PATH} on to their HTTP port"
+                "point its A and AAAA records at its ingresses, or have that server pass {PATH} on to their HTTP port"
             ),
         }
     }
@@ -92,7 +92,7 @@ pub(super) async fn probe(host: &str, thumbprint: &str, own_port: u16, fronts: u
     let addresses = resolve(host).await;
     if addresses.is_empty() {
         return Leads::Elsewhere(format!(
-            "DNS gives no address for {host}; add an A or AAAA record that points at one of its fronts"
+            "DNS gives no address for {host}; add an A or AAAA record that points at one of its ingresses"
         ));
     }
 
@@ -223,7 +223,7 @@ fn judge(host: &str, answers: Vec<Result<(), Miss>>) -> Leads {
     let Some(worst) = misses.min_by_key(Miss::may_be_lost_front) else { return Leads::Here };
     let what = worst.describe(host);
     if has_front && worst.may_be_lost_front() {
-        return Leads::Partly(format!("{what}; start that front, or take it out of DNS"));
+        return Leads::Partly(format!("{what}; start that ingress, or take it out of DNS"));
     }
     Leads::Elsewhere(format!("{what}; {}", worst.advice(host)))
 }

@@ -111,7 +111,7 @@ pub(super) async fn answer(
 }
 
 pub(super) fn not_fronts() -> io::Error {
-    refusal("the two machines are not both fronts of this name")
+    refusal("the two machines are not both ingresses of this name")
 }
 
 /// This machine and one other front, in the matter of one record.

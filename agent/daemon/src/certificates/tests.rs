@@ -230,7 +230,7 @@ async fn a_renewal_is_tried_despite_a_failed_check_and_tells_both_reasons() {
     tokio::spawn(part.clone().run());
 
     let why = until_failure(&part, Cause::LeadsElsewhere).await.why;
-    assert!(why.contains("not as one of its fronts") && why.contains("no way in"), "{why}");
+    assert!(why.contains("not as one of its ingresses") && why.contains("no way in"), "{why}");
     assert_eq!(server.orders.load(Ordering::SeqCst), 1);
 }
 

@@ -209,7 +209,7 @@ impl Exchange {
         loop {
             let next_link = self.peers.next_link(node);
             let ended = self.listen(node, key, &mut pause).await;
-            tracing::debug!(node = node.short(), ?ended, "It no longer tells the front what it has ready.");
+            tracing::debug!(node = node.short(), ?ended, "It no longer tells the ingress what it has ready.");
             self.heard.send_if_modified(|heard| {
                 let Some(backend) = heard.backends.get_mut(&node) else { return false };
                 std::mem::take(&mut backend.is_current)

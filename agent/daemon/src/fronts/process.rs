@@ -91,13 +91,13 @@ pub(super) struct Condition {
 /// Why the front does not serve by the newest table.
 #[derive(Debug, thiserror::Error)]
 enum FrontError {
-    #[error("the front has exited ({}), and is restarted", .0.as_deref().unwrap_or("it was stopped"))]
+    #[error("the ingress has exited ({}), and is restarted", .0.as_deref().unwrap_or("it was stopped"))]
     Exited(Option<String>),
-    #[error("the front does not answer, and is restarted if that lasts")]
+    #[error("the ingress does not answer, and is restarted if that lasts")]
     Silent,
-    #[error("the front takes no new clients, and is restarted")]
+    #[error("the ingress takes no new clients, and is restarted")]
     Relieved,
-    #[error("the front still uses an earlier table: {}", .0.as_deref().unwrap_or("it has not read it yet"))]
+    #[error("the ingress still uses an earlier table: {}", .0.as_deref().unwrap_or("it has not read it yet"))]
     OldTable(Option<String>),
 }
 
@@ -151,7 +151,7 @@ impl FrontProcess {
         }
         match Supervisor::open(FRONT_SERVICE, data, Path::new(OWN_BINARY)).await {
             Ok(mut supervisor) => supervisor.stop().await,
-            Err(error) => tracing::warn!("Could not stop a front that is no longer needed: {error}."),
+            Err(error) => tracing::warn!("Could not stop an ingress that is no longer needed: {error}."),
         }
         memory::remove(data);
     }
@@ -163,7 +163,7 @@ impl FrontProcess {
     pub(super) async fn stop(mut self) {
         self.supervisor.stop().await;
         memory::remove(&self.data);
-        tracing::info!("The front has exited, and its ports are closed.");
+        tracing::info!("The ingress has exited, and its ports are closed.");
     }
 
     /// Sees to it that a front runs with this table.
@@ -177,7 +177,7 @@ impl FrontProcess {
                     Err(error) => condition.problem = condition.problem.or(Some(error.to_string())),
                 }
             }
-            Err(error) => condition.problem = Some(format!("the front's table cannot be written: {error}")),
+            Err(error) => condition.problem = Some(format!("the ingress's table cannot be written: {error}")),
         }
         self.review_predecessor().await;
         for port in self.supervisor.ports() {
@@ -233,7 +233,7 @@ impl FrontProcess {
         let why = describe(&error);
         let earlier = self.attempt.take().and_then(|attempt| attempt.failure);
         if earlier.is_none_or(|(earlier, _)| earlier != why) {
-            tracing::warn!("The front cannot be started: {error}. It is tried again.");
+            tracing::warn!("The ingress cannot be started: {error}. It is tried again.");
         }
         let is_risky = self.supervisor.is_ready() && !error.is_local_problem();
         let retry_at = Instant::now() + if is_risky { REPLACE_PAUSE } else { RETRY_PAUSE };
@@ -249,7 +249,7 @@ impl FrontProcess {
             self.supervisor.replace(&service, 1, Sockets::Shared).await?;
             self.wait_for_answer().await?;
             self.supervisor.mark_ready();
-            tracing::info!("The front has started.");
+            tracing::info!("The ingress has started.");
         }
         // A socket that only the predecessor has must close, since nobody would accept on it.
         let shares_all_sockets = self.supervisor.previous().is_some_and(|previous| {
@@ -277,7 +277,7 @@ impl FrontProcess {
             return;
         }
         self.supervisor.retire_previous();
-        tracing::info!("The previous front is shutting down.");
+        tracing::info!("The previous ingress is shutting down.");
     }
 
     async fn service(&self, setup: &Setup) -> Result<Service, ServiceError> {
@@ -378,8 +378,8 @@ pub(super) fn describe(error: &ServiceError) -> String {
         }
         ServiceError::Bind { .. } => format!("{error}: {elsewhere}"),
         ServiceError::EndedEarly { exit, .. } => {
-            format!("the front exits at startup ({exit}): the agent's log there has its output")
+            format!("the ingress exits at startup ({exit}): the agent's log there has its output")
         }
-        _ => format!("the front cannot be started: {}", error.redacted_message()),
+        _ => format!("the ingress cannot be started: {}", error.redacted_message()),
     }
 }

@@ -46,7 +46,7 @@ pub(super) fn of_site(site: &Site, condition: &Condition) -> HostReport {
         Role::Unwilling => {
             let todo = "write for_others = true under [front] in its agent.toml, and run `swell reload`";
             report.state = HostState::NotAllowed;
-            report.last_error = Some(format!("this machine has not agreed to be a front: {todo}"));
+            report.last_error = Some(format!("this machine has not agreed to be an ingress: {todo}"));
         }
         _ if condition.report.is_none() && condition.problem.is_none() => report.state = HostState::Starting,
         _ if condition.report.is_none() => report.state = HostState::FrontDown,

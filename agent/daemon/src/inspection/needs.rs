@@ -98,10 +98,10 @@ impl Surroundings {
             return None;
         }
         if states.iter().any(|state| *state != HostState::Backend) {
-            return Some(public("the front's ports to clients and the certificate authority"));
+            return Some(public("the ingress's ports to clients and the certificate authority"));
         }
         Some(Need {
-            what: "the port to which fronts pass requests".to_owned(),
+            what: "the port to which ingresses pass requests".to_owned(),
             addresses: front.https.iter().map(|address| ("tcp", *address)).collect(),
             clients: self.members.clone(),
             opening: Opening::ToAll,

@@ -98,7 +98,7 @@ fn choose_file<'a>(folder: &'a Folder, name: &str, audience: &Select) -> Result<
             (Overlay::Environment(ring), [only]) if ring == only => chosen = Some(file),
             (Overlay::Environment(_), [_]) => {}
             _ => {
-                let why = format!("it has a value for {overlay}, and all fronts of a name get the same");
+                let why = format!("it has a value for {overlay}, and all ingresses of a name get the same");
                 let todo =
                     "set it for all machines; or for each environment, and deploy with one --environment";
                 return Err(unusable(name, why, todo));

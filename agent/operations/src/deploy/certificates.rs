@@ -92,7 +92,7 @@ impl Parts<'_> {
         let is_front = audiences::members(node, &wanted.fronts).any(|member| member.node == node.node);
         if is_front && lists_only(node, &wanted.application, &wanted.component) {
             let why = "the agent takes only the components that its agent.toml lists";
-            let todo = format!("list {} on each front of {}", wanted.component, wanted.name);
+            let todo = format!("list {} on each ingress of {}", wanted.component, wanted.name);
             return Err(Problem::refused(UNDEPLOYED, why, todo));
         }
         Ok(())
@@ -119,7 +119,7 @@ impl Parts<'_> {
                 && self.is_sealed_beyond(&release.manifest.select, release, &before)
         };
         if before.in_force.iter().any(has_leaked) {
-            self.contents.warnings.push(format!("a former front has had the key of {name}: set a new certificate as {secret}, and revoke this one"));
+            self.contents.warnings.push(format!("a former ingress has had the key of {name}: set a new certificate as {secret}, and revoke this one"));
         }
         if !self.needs_release(component, &before, |other| other.version == version) {
             self.note_running_rollouts(component);

@@ -61,11 +61,11 @@ impl Answer {
                 Some(error) => Self::not_yet(error, FOR_RETRY),
                 None => Self::not_yet("it has no certificate yet", FOR_ORDER),
             },
-            HostState::FrontDown => error_or("its front does not run", BRIEF),
-            HostState::NotAllowed => error_or("its agent.toml does not let it be a front", BRIEF),
+            HostState::FrontDown => error_or("its ingress does not run", BRIEF),
+            HostState::NotAllowed => error_or("its agent.toml does not let it be an ingress", BRIEF),
             HostState::Conflict => error_or("another component has the host name", BRIEF),
             HostState::Starting | HostState::Backend | HostState::Other => {
-                error_or("its front does not serve the host name yet", FOR_RETRY)
+                error_or("its ingress does not serve the host name yet", FOR_RETRY)
             }
         }
     }

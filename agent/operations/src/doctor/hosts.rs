@@ -18,7 +18,7 @@ pub(super) fn check(findings: &mut Findings, agent: &AgentStatus, wording: &Word
         // A front's error ends with what to change.
         let mut remedy = row.error;
         if level != Level::Ok && remedy.is_none() {
-            remedy = Some("start the agents of its fronts; `swell status` shows which are off".to_owned());
+            remedy = Some("start the agents of its ingresses; `swell status` shows which are off".to_owned());
         }
         findings.findings.push(Finding { check: "hosts", level, what, remedy });
     }

@@ -47,11 +47,11 @@ impl Exception {
                  rollouts to end, and see to what `swell status` reports there",
             ),
             Self::OldProxy => (
-                "a proxy that an earlier agent has started takes any local user for the front, and its program's port is not closed",
+                "a proxy that an earlier agent has started takes any local user for the ingress, and its program's port is not closed",
                 "`swell component restart NAME`",
             ),
             Self::NoProxy => (
-                "without the proxy, the program cannot tell the front from other local users",
+                "without the proxy, the program cannot tell the ingress from other local users",
                 "give the port of its `host` opened_by = \"proxy\"",
             ),
             Self::TrustedLoopback => (

@@ -51,7 +51,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Serves the inherited sockets by the table in `file`, until SIGTERM comes.
 pub fn run(file: &Path) -> io::Result<()> {
     let names =
-        std::env::var("LISTEN_FDNAMES").map_err(|_| io::Error::other("only the agent starts a front"))?;
+        std::env::var("LISTEN_FDNAMES").map_err(|_| io::Error::other("only the agent starts an ingress"))?;
     let mut inherited = ListenFd::from_env();
     let mut sockets = Vec::new();
     for (index, name) in names.split(':').enumerate() {
@@ -82,7 +82,7 @@ fn start(
     capacity: usize,
 ) -> io::Result<Arc<Front>> {
     let Some((secure, _)) = sockets.iter().find(|(_, scheme)| *scheme == Scheme::Https) else {
-        return Err(io::Error::other("a front needs a socket for HTTPS"));
+        return Err(io::Error::other("an ingress needs a socket for HTTPS"));
     };
     let front = Arc::new(Front::new(file, secure.local_addr()?.port(), capacity)?);
     for (socket, scheme) in sockets {

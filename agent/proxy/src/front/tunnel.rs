@@ -69,7 +69,9 @@ impl Dialer {
         stream.flush().await?;
         match stream.read_u8().await? {
             OPEN => Ok(stream),
-            NOT_ALLOWED => Err(io::Error::other(format!("it does not offer {} to this front", self.service))),
+            NOT_ALLOWED => {
+                Err(io::Error::other(format!("it does not offer {} to this ingress", self.service)))
+            }
             _ => Err(io::Error::other(format!("{} takes no connections there", self.service))),
         }
     }
@@ -146,7 +148,7 @@ impl Dialer {
         let name = ServerName::IpAddress(address.ip().into());
         let stream = self.tls.connect(name, LenientStream(stream)).await?;
         if tls::peer_key(stream.get_ref().1) != Some(self.peer.key) {
-            return Err(io::Error::other("a front with another key answers there"));
+            return Err(io::Error::other("an ingress with another key answers there"));
         }
         Ok(Box::new(stream))
     }

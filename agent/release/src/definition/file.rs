@@ -72,7 +72,7 @@ pub(super) struct DefinitionFile {
     /// The host name at which it is served over [HTTPS](../https.md), such as `"shop.example"` or `"shop.example/api"`;
     /// a list of up to 100; or a table of those by environment. It needs no `[ports]`.
     host: Option<Hosts>,
-    /// The fronts and the certificates of `host`.
+    /// The ingresses and the certificates of `host`.
     https: Option<Https>,
     /// The addresses or networks of the proxies in front of it, such as `["10.0.0.0/8"]`. Only they may set
     /// `X-Forwarded-For` and the like. Default: none.

@@ -43,7 +43,7 @@ pub enum BadHost {
     Name,
     #[error("a path has at most 256 of a-z, A-Z, 0-9, -, _, . and ~, with single slashes")]
     Path,
-    #[error("the front answers this path itself")]
+    #[error("the ingress answers this path itself")]
     ChallengePath,
 }
 

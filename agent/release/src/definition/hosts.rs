@@ -258,7 +258,7 @@ impl Definition {
         for port in &self.ports {
             let number = port.address.port();
             if self.has_host() && FRONT_PORTS.contains(&number) && port.address.ip().is_unspecified() {
-                let why = format!("with `host`, the front has port {number}: take this address out");
+                let why = format!("with `host`, the ingress has port {number}: take this address out");
                 found.push((format!("ports.{}", port.name), why));
             }
         }
@@ -369,7 +369,7 @@ mod tests {
             ("fallback = 'index.html'", "`serve`"),
             ("trusted_proxies = 'nginx'", "no IP address"),
             ("host = 'a.test'\nports.admin = 9000", "add http = {}"),
-            ("host = 'a.test'\nports.http = 80", "the front has port 80"),
+            ("host = 'a.test'\nports.http = 80", "the ingress has port 80"),
             ("host = 'a.test'\nports.http.opened_by = 'program'", "say where"),
             ("host = 'a.test'\nports.http.protocol = 'tcp'", "plain HTTP"),
             ("host = 'a.test'\nhttps.authority = 'load_balancer'", "trusted_proxies"),

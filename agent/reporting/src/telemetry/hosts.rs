@@ -6,7 +6,7 @@ use super::series::{Series, variant_name};
 
 const UNSERVED: &str = "host_unserved";
 pub(super) const HELP: [(&str, &str); 1] =
-    [(UNSERVED, "1 for why this machine's front does not serve a host")];
+    [(UNSERVED, "1 for why this machine's ingress does not serve a host")];
 
 pub(super) fn series(hosts: &[HostReport]) -> Series {
     let mut series = Series::new();

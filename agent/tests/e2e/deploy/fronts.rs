@@ -65,7 +65,7 @@ fn without_loss(fleet: &mut Fleet, steps: impl FnOnce(&mut Fleet)) {
 }
 
 fn front_starts(fleet: &Fleet, machine: usize) -> usize {
-    fleet.machine(machine).log().matches("The front has started.").count()
+    fleet.machine(machine).log().matches("The ingress has started.").count()
 }
 
 /// The first machine on which a replica answers.
@@ -88,7 +88,7 @@ fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
 
         fleet.crash_and_restart(drained);
         fleet.machine(drained).until_host(NAME, HostState::Serving);
-        assert_eq!(front_starts(fleet, drained), 1, "the front is adopted");
+        assert_eq!(front_starts(fleet, drained), 1, "the ingress is adopted");
 
         // A copy has another time, and so counts as another build. A process makes it, since a file that this one has
         // open for writing may be inherited, and then cannot be run.
@@ -98,9 +98,9 @@ fn a_drain_a_crash_of_an_agent_and_its_update_lose_no_request() {
         fleet.machine_mut(updated).program = copy;
         fleet.stop(updated, Signal::HUP);
         fleet.start(updated);
-        until("a new front", || front_starts(fleet, updated) == 2);
+        until("a new ingress", || front_starts(fleet, updated) == 2);
         until("the old one's end", || {
-            fleet.machine(updated).log().contains("The previous front is shutting down.")
+            fleet.machine(updated).log().contains("The previous ingress is shutting down.")
         });
         fleet.until_all("a ready instance", |status| status.hosts.iter().any(|host| host.instances == 1));
     });
@@ -128,7 +128,7 @@ fn a_replica_that_was_replaced_while_its_agent_was_down_ends_without_losing_a_re
         fleet.start(replaced);
         until("the end of the replaced replica", || fleet.get(replaced, "/").is_err());
         // Only a request that is under way at the wrong moment would show a stop that came too soon.
-        assert!(began.elapsed() >= WITHDRAWAL_TIME, "its front had only {:?} to leave it", began.elapsed());
+        assert!(began.elapsed() >= WITHDRAWAL_TIME, "its ingress had only {:?} to leave it", began.elapsed());
         fleet.machine(replaced).until_host(NAME, HostState::Serving);
     });
 }

@@ -43,7 +43,7 @@ fn two_applications_share_a_machine_but_not_a_host() {
         ("host = 'shop.test/api'\nhttps.authority = 'https://127.0.0.1:1'", "different certificates"),
         (
             "host = 'api.test'\nhttps = { authority = 'https://127.0.0.1:1', fronts = 'role=edge' }",
-            "no front",
+            "no ingress",
         ),
     ] {
         define(keys);

@@ -58,9 +58,9 @@ fn an_own_root_is_made_once_and_never_replaced_by_mistake() {
 
     fleet.says(DEPLOY, 0, &["must trust", "roots/shop.test.crt"]);
     until_trusted(&fleet, 0, &root);
-    fleet.until_prints("status web", "served by 1 front");
-    fleet.says("status --html", 0, &["Last error", "served by 1 front"]);
-    fleet.until_prints("doctor", "www.shop.test: served by 1 front; certificate: expires in");
+    fleet.until_prints("status web", "served by 1 ingress");
+    fleet.says("status --html", 0, &["Last error", "served by 1 ingress"]);
+    fleet.until_prints("doctor", "www.shop.test: served by 1 ingress; certificate: expires in");
     fleet.says(DEPLOY, 0, &["nothing has changed"]);
 
     let first = held_by(&fleet, 0);
@@ -128,10 +128,28 @@ fn a_wildcard_is_checked_and_reaches_only_the_fronts_and_those_that_come_later()
     fleet.ok(&format!("fleet enrol {backend} --labels role=edge"));
     until_trusted(&fleet, 0, &fleet.path("chain.pem"));
     fleet.ok(&format!("fleet enrol {edge} --labels role="));
-    until("the former front drops the key", || held_by(&fleet, 1).is_empty());
-    fleet.says(&format!("{deploy} --dry-run"), 0, &["a former front has had the key"]);
+    until("the former ingress drops the key", || held_by(&fleet, 1).is_empty());
+    fleet.says(&format!("{deploy} --dry-run"), 0, &["a former ingress has had the key"]);
     let stored = fs::read_dir(fleet.machine(1).data("keys")).map_or(0, Iterator::count);
-    assert_eq!(stored, 0, "the former front has a key on its disk");
+    assert_eq!(stored, 0, "the former ingress has a key on its disk");
+}
+
+#[test]
+fn the_loss_of_the_last_ingress_is_told_and_a_deployment_brings_its_certificate_back() {
+    let fleet = named_project(2, "https = { authority = 'own', fronts = { role = 'edge' } }");
+    let [backend, edge] = [0, 1].map(|machine| fleet.machine(machine).node());
+    fleet.ok(&format!("fleet enrol {edge} --labels role=edge"));
+    fleet.ok(DEPLOY);
+    fleet.says(
+        &format!("fleet retire {edge} --yes"),
+        0,
+        &["no other machine is an ingress of www.shop.test"],
+    );
+
+    let enrol = format!("fleet enrol {backend} --labels role=edge");
+    fleet.says(&enrol, 0, &["no machine has the certificate of www.shop.test"]);
+    fleet.ok(DEPLOY);
+    until_trusted(&fleet, 0, &fleet.directory().path().join("roots/shop.test.crt"));
 }
 
 #[test]

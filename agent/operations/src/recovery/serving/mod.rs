@@ -500,19 +500,19 @@ impl Facts<'_> {
             }
         }
         if has_instance && !has_front {
-            let todo = format!("start or replace its fronts; {}", see_status(component));
-            verdict.add(Gap::new(&what, Outlook::Troubled, "none of its fronts answers", todo));
+            let todo = format!("start or replace its ingresses; {}", see_status(component));
+            verdict.add(Gap::new(&what, Outlook::Troubled, "none of its ingresses answers", todo));
         }
     }
 }
 
 /// Returns why a front does not serve a host, if it does not.
 fn obstacle_of_host(host: Option<&HostReport>, needs_instance: bool) -> Option<(Outlook, String)> {
-    let Some(host) = host else { return Some((Outlook::UnderWay, "its front has not started".to_owned())) };
+    let Some(host) = host else { return Some((Outlook::UnderWay, "its ingress has not started".to_owned())) };
     let why = match host.state {
-        HostState::Serving if needs_instance && host.instances == 0 => "its front reaches no instance",
+        HostState::Serving if needs_instance && host.instances == 0 => "its ingress reaches no instance",
         HostState::Serving | HostState::Backend => return None,
-        HostState::Starting => "its front has not started",
+        HostState::Starting => "its ingress has not started",
         HostState::NoCertificate => "it has no valid certificate",
         _ => "it is not served",
     };

@@ -156,5 +156,5 @@ fn each_front_must_have_a_certificate_and_an_instance() {
     scene.agent.health.reports[0].hosts[0].state = HostState::NoCertificate;
     scene.agent.health.reports[1].hosts[0].instances = 0;
     let reasons: Vec<String> = scene.gaps().into_iter().map(|gap| gap.why).collect();
-    assert_eq!(reasons, ["it has no valid certificate", "its front reaches no instance"]);
+    assert_eq!(reasons, ["it has no valid certificate", "its ingress reaches no instance"]);
 }
