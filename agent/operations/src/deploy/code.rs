@@ -42,7 +42,7 @@ const SHARED_DIVISOR: u64 = 20;
 const LARGE_BYTES: u64 = 256 << 20;
 /// A large version is not fetched for changes of less than this part of it.
 const CHANGE_DIVISOR: u64 = 64;
-/// Even the quick delta of more would run out of time: programs take it a second for 10 MB (docs/measured/deltas.md).
+/// Even the quick delta of more would run out of time: programs take it a second for 10 MB (docs/measured/transfer.md).
 const COMPARED_BYTES_MAX: u64 = 1 << 30;
 const TAG_BYTES_MAX: usize = 48;
 

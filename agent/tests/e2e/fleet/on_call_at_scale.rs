@@ -1,4 +1,4 @@
-//! How soon trouble is known in fleets of many machines or components, for docs/measured/on-call.md.
+//! How soon trouble is known in fleets of many machines or components, for docs/measured/fleets.md#status-web-page-and-history.
 
 #![allow(clippy::print_stdout)]
 

@@ -196,7 +196,7 @@ fn median(mut values: Vec<f64>) -> f64 {
     values[values.len() / 2]
 }
 
-/// Prints the figures of docs/measured/web.md.
+/// Prints the figures of docs/measured/fleets.md#status-web-page-and-history.
 #[test]
 #[ignore = "measurement"]
 fn large_fleets_paint_soon_and_stay_smooth() {

@@ -65,7 +65,7 @@ fn meshes_keep_their_degree() {
     }
     let sizes: Vec<usize> = (0..500).map(|node| gossip.mesh(node).len()).collect();
     assert!(sizes.iter().all(|size| (MESH.0..MESH.2).contains(size)), "{sizes:?}");
-    // Thirty real agents had 2.98 neighbours each: see docs/measured/simulator.md.
+    // Thirty real agents had 2.98 neighbours each: see docs/measured/fleets.md#the-simulator.
     let all: usize = sizes.iter().sum();
     assert!((1450..1550).contains(&all), "{all}");
     let linked = (0..500).map(|node| gossip.linked(node).len()).min();

@@ -120,7 +120,7 @@ fn setting(name: &str, default: u64) -> u64 {
         .map_or(default, |value| value.parse().unwrap_or_else(|_| panic!("{name} needs a number")))
 }
 
-/// Prints the table of docs/measured/simulator.md. `ROLLOUTS=0` runs only the simulator, to calibrate its parameters.
+/// Prints the table of docs/measured/fleets.md#the-simulator. `ROLLOUTS=0` runs only the simulator, to calibrate its parameters.
 #[test]
 #[ignore = "measurement"]
 fn real_and_simulated_rollouts_are_compared() {
