@@ -10,7 +10,7 @@ token:
 
 # What each node runs, like [web, db].
 components: []
-# zone, ring and class of these nodes. They count only when a node joins; `swell fleet enrol` changes them later.
+# zone, environment and class of these nodes. They count only when a node joins; `swell fleet enrol` changes them later.
 labels: {}
 # Members outside the cluster, as HOST or HOST:PORT.
 peers: []
