@@ -62,7 +62,7 @@ impl Loss {
             Self::Definition => "it has no definition any more, so machines only copy its files",
             Self::Encryption => "it is not encrypted any more, so every member can read its files",
             Self::Confinement => {
-                "it goes to its whole audience, even if the release before is for fewer machines"
+                "it goes to all its targets, even if the release before is for fewer machines"
             }
         }
     }

@@ -34,7 +34,7 @@ pub enum KeyError {
     #[error("is only for other members")]
     ForOthers,
     #[error(
-        "was sealed before this machine joined its audience, and no member that can open it answers: release it again \
+        "was sealed before this machine became a target, and no member that can open it answers: release it again \
          to this machine's environment"
     )]
     NoAnswer,

@@ -38,7 +38,7 @@ pub struct PublishArgs {
     #[arg(long, value_name = "MULTIPLE", value_parser = parse_multiple)]
     egress: Option<u32>,
     /// Publish even if the component's name looks like a typo, it waits for a release that waits for it, or the fleet
-    /// would drop another audience's release
+    /// would drop a release for other targets
     #[arg(long)]
     force: bool,
     #[command(flatten)]

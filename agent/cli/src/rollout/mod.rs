@@ -36,7 +36,7 @@ pub enum RolloutVerb {
 #[derive(Args, Debug)]
 pub(crate) struct WhichArgs {
     /// A component (its newest rollout), a version, or a prefix of a rollout id [default: the newest, preferring those
-    /// in progress; commands that sign never guess among components or audiences]
+    /// in progress; commands that sign never guess among components or targets]
     #[arg(value_name = "ID")]
     id: Option<String>,
 }

@@ -73,7 +73,7 @@ pub(crate) fn check_bound(node: &Status, manifest: &Manifest, what: &str) -> Res
 
     let oldest = still_needed[0];
     let why = format!(
-        "the fleet keeps releases of {} for at most {AUDIENCES_MAX} audiences, and would drop {} for {}",
+        "the fleet keeps releases of {} for at most {AUDIENCES_MAX} sets of targets, and would drop {} for {}",
         manifest.component,
         oldest.version,
         describe(&oldest.select)

@@ -88,10 +88,8 @@ fn reject_departed_recipient(
             continue;
         }
         if let Some(gone) = recipients.iter().find(|node| !header.audience.includes(census, node)) {
-            let why = format!(
-                "it is sealed for {}, which has left the fleet or its audience",
-                names.describe(gone)
-            );
+            let why =
+                format!("it is sealed for {}, which has left the fleet or its targets", names.describe(gone));
             return Err(Problem::refused(UNPUBLISHED, why, "build it again"));
         }
     }

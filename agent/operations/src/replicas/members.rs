@@ -101,9 +101,7 @@ fn find_placement(
         let id = GroupId::of(wanted.component, wanted.audience);
         let had_some = |status: &Status| status.placement.groups.iter().any(|group| group.id == id);
         if !definition.is_removal() && fleet.status.is_some_and(had_some) {
-            warnings.push(
-                "it has no `replicas` any more, so every machine of its audience will run it".to_owned(),
-            );
+            warnings.push("it has no `replicas` any more, so each of its targets will run it".to_owned());
         }
         return Ok(None);
     };

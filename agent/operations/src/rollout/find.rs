@@ -226,7 +226,7 @@ fn only_audience<'a>(of_component: &[&'a RolloutStatus]) -> Result<&'a RolloutSt
         return Ok(only);
     }
     let choices: Vec<_> = candidates.iter().copied().map(RolloutMatch::Tracked).collect();
-    let why = format!("{} has rollouts for several audiences: {}", candidates[0].component, list(&choices));
+    let why = format!("{} has rollouts for different targets: {}", candidates[0].component, list(&choices));
     let todo = "name one by its id, or by its version";
     Err(Problem::usage("cannot tell which rollout is meant", why, todo))
 }

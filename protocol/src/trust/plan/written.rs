@@ -125,11 +125,11 @@ pub struct WrittenPlan {
     revert_spread_s: Option<u32>,
     keep_old_s: Option<u32>,
     busy_s: Option<u32>,
-    /// The rollout is held when this many thousandths of the machines whose turn has come have failed or are doubtful. In
-    /// fleets of four or more it takes at least two machines. From 1 to `stop_permille`. Default: 50.
+    /// The rollout is held when this many thousandths of the machines whose turn has come have failed or are doubtful. With
+    /// four or more voters it usually takes at least two machines. From 1 to `stop_permille`. Default: 50.
     hold_permille: Option<u16>,
-    /// The rollout is stopped when this many thousandths of those machines have failed. In fleets of four or more it
-    /// takes at least two machines. At most 1000. Default: 150.
+    /// The rollout is stopped when this many thousandths of those machines have failed. With four or more voters it
+    /// usually takes at least two machines. At most 1000. Default: 150.
     stop_permille: Option<u16>,
     /// The milliseconds between a machine's beacons (heartbeats) during the rollout, from 200 to 60000. A machine that
     /// misses three counts as silent. Default: 2000.

@@ -64,7 +64,7 @@ pub(super) fn prepare(
 enum NewKey {
     #[error("--from names no encrypted release of this component")]
     NoEarlier,
-    #[error("the members or the audience have changed")]
+    #[error("the members or the targets have changed")]
     OtherMachines,
     #[error("{}", .0.why)]
     Locked(Problem),

@@ -159,7 +159,7 @@ impl Basis {
             .iter()
             .map(|rollout| format!("{} for {}", rollout.version, describe(&rollout.select)))
             .collect();
-        let why = format!("{} has releases for several audiences: {}", self.component, releases.join("; "));
+        let why = format!("{} has releases for different targets: {}", self.component, releases.join("; "));
         let environments = Select { rings: noted.rings.clone(), ..Select::default() };
         let todo = format!(
             "give this directory one, as in `swell config publish --tree FOLDER --environment NAME --replace` (`--everywhere{} \
