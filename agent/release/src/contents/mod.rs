@@ -78,6 +78,7 @@ pub(crate) fn is_notable(path: &Path, file: &impl ReadAt) -> io::Result<bool> {
     Ok(holds_key(Reading::new(file))?
         || credentials::may_have_credential(path, file)?
         || (!credentials::is_of_installed_package(path) && is_truncated(file))
+        || state_directory::is_inner_definition(path)
         || (state_directory::is_own_source(path) && state_directory::names_variable(file)))
 }
 
