@@ -10,7 +10,8 @@ use groundswell_operations::recovery::backup::{BackupReport, BackupRequest};
 use groundswell_protocol::identity::PublicKey;
 use groundswell_release::problem::Problem;
 use groundswell_terminal::screen::{CommandOutput, Screen};
-use groundswell_units::formatting::{bytes, count};
+use groundswell_units::clock::unix_seconds;
+use groundswell_units::formatting::{bytes, count, when};
 
 use super::lines::render_notes;
 use crate::recovery_key::RecoveryArgs;
@@ -69,8 +70,13 @@ pub(super) fn run(args: BackupArgs, context: &Context, screen: Screen) -> Result
 
 fn render(report: &BackupReport, place: &Place, screen: Screen) -> CommandOutput {
     let releases = if report.releases.is_empty() { "none".to_owned() } else { report.releases.join(", ") };
+    let mut age = String::new();
+    if let Some(unix_ms) = report.state_unix_ms {
+        let now = unix_seconds();
+        age = format!(", with the writes until {}", when(now.min(unix_ms / 1000), now));
+    }
     let mut text = format!(
-        "releases {releases} ({})\nstate    {} ({}, encrypted)\nhistory  {}\n",
+        "releases {releases} ({})\nstate    {} ({}, encrypted){age}\nhistory  {}\n",
         bytes(report.release_bytes),
         count(report.copies, "snapshot"),
         bytes(report.state_bytes),

@@ -65,7 +65,7 @@ fn check_release(manifest: &Manifest, checker: &Checker<'_>) -> Result<Vec<Strin
 }
 
 /// Returns the machines that would refuse the release, grouped by their reason.
-pub(super) fn collect_refusals(
+pub(crate) fn collect_refusals(
     manifest: &Manifest,
     machines: &[NodeId],
     daemon: &Daemon,

@@ -6,7 +6,7 @@
 //! 4. [`Publication::publish`] hands it to an agent, unless another release has come first. [`Publication::ship`] does
 //!    that too, or leaves it for further signers.
 
-mod acceptance;
+pub(crate) mod acceptance;
 mod admission;
 mod checks;
 pub(crate) mod component_checks;

@@ -61,6 +61,8 @@ pub struct BackupReport {
     pub release_bytes: u64,
     pub copies: u64,
     pub state_bytes: u64,
+    /// When the oldest snapshot of state that is in use was taken. Later writes are not in the backup.
+    pub state_unix_ms: Option<u64>,
     pub fetched_bytes: u64,
     pub rollouts: u64,
     pub gaps: Vec<String>,
@@ -505,6 +507,7 @@ impl Backup<'_> {
                 report.current.push((head.clone(), named_owner(head, &contents.machines)));
             }
         }
+        report.state_unix_ms = report.current.iter().map(|(head, _)| head.unix_ms).min();
         self.report_unseen(&views, &heads, contents)?;
         Self::report_uncopied(views, &heads, contents, report);
         if !silent.is_empty() {

@@ -8,6 +8,7 @@ use groundswell_protocol::trust::census::Enrolment;
 use groundswell_protocol::trust::directive::GroupId;
 use groundswell_protocol::trust::manifest::Select;
 use groundswell_release::audiences;
+use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_state::copies::RESTORING_RING;
 
@@ -18,7 +19,9 @@ use crate::context::Context;
 use crate::copies::FoundCopy;
 use crate::courier::{Authority, Courier};
 use crate::fleet::editor::Editor;
-use crate::replicas::homes::{all_holders, is_drained};
+use crate::members::Machine;
+use crate::publishing::acceptance::collect_refusals;
+use crate::replicas::homes::{all_holders, is_drained, release_of_group};
 use crate::transit::{Executor, HandOver, Step};
 
 /// Returns the groups of which this machine has a replica with state.
@@ -105,6 +108,30 @@ pub(super) fn check_movable(lost: &Lost, needed: &[GroupId], status: &Status) ->
         if needed.contains(&group.id) && !lost.has_copy_of(component) {
             let why = format!("no member that answers has a copy of {component}, so that would start empty");
             return Err(Problem::refused(what, why, "start the others, or use --backup or --without-state"));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if a member could not run these groups. Once it has their data, no other machine can be named instead.
+pub(super) fn check_takes(
+    heir: &Machine,
+    groups: &[&GroupStatus],
+    agent: Agent<'_>,
+    fleet: &FleetBundle,
+    what: &str,
+) -> Result<(), Problem> {
+    for group in groups {
+        let Some(release) = release_of_group(group, agent, fleet) else { continue };
+        if let Some((refusal, _)) =
+            collect_refusals(&release.manifest, &[heir.node], agent.daemon).pop_first()
+        {
+            let why = format!("{heir} would not run {}: {refusal}", group.component);
+            return Err(Problem::refused(
+                what,
+                why,
+                "change that there and run this again, or name another machine",
+            ));
         }
     }
     Ok(())

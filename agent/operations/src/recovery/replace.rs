@@ -19,7 +19,7 @@ use groundswell_state::copies::holders_for;
 use groundswell_state::restore_points::{At, gather};
 use groundswell_units::clock::unix_seconds;
 
-use super::heirs::{check_movable, groups_on, member_as_heir};
+use super::heirs::{check_movable, check_takes, groups_on, member_as_heir};
 use super::outcome::{Aftermath, Recovered, releases_run_by};
 use super::reseal;
 use super::serving::Scope;
@@ -78,6 +78,8 @@ pub(super) struct Vacancy {
     pub(super) needed: Vec<GroupId>,
     /// Whether the keys are here that sign the moves of its groups.
     pub(super) signers: Result<(), Problem>,
+    /// Whether the member that is named as its successor would run them.
+    pub(super) heir: Result<(), Problem>,
     pub(super) accepts_loss: bool,
 }
 
@@ -217,6 +219,7 @@ impl Replace {
             Some(member) => member_as_heir(&mut lost, member, roster)?,
             None => self.find_new(&lost, roster.waiting.clone())?,
         };
+        vacancy.heir.clone()?;
         let succession = Succession { replaced: vec![(lost, new)], ..Succession::default() };
         succession.check_current(vacancy.accepts_loss)?;
         succession.check()?;
@@ -243,17 +246,21 @@ impl Replace {
                 needed.push(group.id);
             }
         }
+        let what = format!("cannot replace {}", lost.named);
+        let heir = match self.find_member(&lost, roster) {
+            Some(member) => check_takes(&roster.named(member.node), &groups, agent, &editor.bundle, &what),
+            None => Ok(()),
+        };
         // A key may ask something on the terminal.
         drop(spinner);
 
-        let what = format!("cannot replace {}", lost.named);
         let check_signers = || {
             let keys = context.keys(RoleName::Operator)?;
             choose_signers(editor.bundle.newest_policy(), RoleName::Operator, &keys, &what).map(drop)
         };
         let signers = if groups.is_empty() { Ok(()) } else { check_signers() };
         lost.try_key(&self.recovery, context);
-        Ok(Vacancy { lost, needed, signers, accepts_loss: context.accepts(Risk::LostData) })
+        Ok(Vacancy { lost, needed, signers, heir, accepts_loss: context.accepts(Risk::LostData) })
     }
 
     /// Returns the dead machine and its successor, if this command has got as far as retiring it before.

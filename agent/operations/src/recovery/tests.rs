@@ -156,7 +156,7 @@ proptest! {
     fn a_replacement_takes_only_current_or_accepted_state_and_takes_it_first(state in state(), accepts_loss: bool) {
         prop_assume!(state != State::Uncopied);
         let Losses { roster, mut lost, .. } = losses(&[(state, true)]);
-        let vacancy = Vacancy { lost: lost.remove(0), needed: Vec::new(), signers: Ok(()), accepts_loss };
+        let vacancy = Vacancy { lost: lost.remove(0), needed: Vec::new(), signers: Ok(()), heir: Ok(()), accepts_loss };
         let succession = Replace::default().fill(&vacancy, &roster);
         prop_assert_eq!(succession.is_ok(), may_be_taken(state, accepts_loss));
         if let Ok(succession) = succession {

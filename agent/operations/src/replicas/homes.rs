@@ -23,6 +23,7 @@ use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::definition::Definition;
 use groundswell_release::problem::Problem;
+use groundswell_release::rollback::PastRelease;
 
 use crate::catalog::predecessors::Predecessors;
 use crate::catalog::{Agent, definition_of};
@@ -109,7 +110,14 @@ pub(crate) fn definition_of_group(
     agent: Agent<'_>,
     fleet: &FleetBundle,
 ) -> Option<Definition> {
+    definition_of(&release_of_group(group, agent, fleet)?.manifest)
+}
+
+pub(crate) fn release_of_group(
+    group: &GroupStatus,
+    agent: Agent<'_>,
+    fleet: &FleetBundle,
+) -> Option<PastRelease> {
     let in_force = Predecessors::at(agent, &group.component, &group.audience, fleet).in_force;
-    let release = in_force.iter().find(|release| release.manifest.order == group.order)?;
-    definition_of(&release.manifest)
+    in_force.into_iter().find(|release| release.manifest.order == group.order)
 }

@@ -44,6 +44,28 @@ fn fleet_with_copied_state() -> Fleet {
 }
 
 #[test]
+fn a_member_that_could_not_run_it_gets_no_state() {
+    let mut fleet = Fleet::joined(&["a", "b"]);
+    let program = fleet.path("server");
+    std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+    write_web(&fleet, &format!("needs_programs = [{program:?}]"));
+    fleet.ok("fleet enrol b --labels class=db @b");
+    fleet.ok(&format!("{DEPLOY} --class db @b"));
+    until("that the files are kept", || fleet.path("a/data/stock.json").exists());
+    fleet.until_status("b", "a copy", |status| {
+        status.membership.copies.iter().any(|copy| !copy.holders.is_empty())
+    });
+    fleet.says("fleet backup backup @a", 0, &["with the writes until"]);
+
+    fleet.stop("b", Signal::TERM);
+    std::fs::remove_file(&program).unwrap();
+    fleet.says("fleet replace b a --yes @a", 6, &["would not run web", "which this machine lacks"]);
+    assert!(!fleet.path("a/data/state/web/found").exists());
+    std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+    fleet.ok("fleet replace b a --yes @a");
+}
+
+#[test]
 fn a_drained_machine_takes_state_and_is_bound_once_that_is_lifted() {
     let fleet = Fleet::joined(&["a"]);
     fleet.ok("fleet drain a --yes @a");
