@@ -54,7 +54,7 @@ pub struct StateRow {
     /// As in `losing m1 now would lose the last 40 s`.
     #[serde(skip)]
     pub loss_text: String,
-    /// As in `state of 40 s ago on m2, m3; history back to 2 h ago`.
+    /// As in `state of 40 s ago on m2, m3; history on m1 back to 2 h ago`.
     #[serde(skip)]
     pub copies_text: String,
     /// As in `m2 (ready)`. It is `None` without failover.
@@ -134,7 +134,9 @@ impl StateRow {
         let FleetModel { agent, wording, .. } = fleet;
         let node = installation.node();
         let (loss, copies_text, view) = match evidence {
-            Evidence::Copies(view) => (loss_of(view, node, agent), describe_copies(view, fleet), Some(view)),
+            Evidence::Copies(view) => {
+                (loss_of(view, node, agent), describe_copies(view, node, fleet), Some(view))
+            }
             Evidence::NoneWanted => (Loss::Everything, "none are made, since `copies = 0`".to_owned(), None),
             Evidence::Missing(why) => (Loss::Unknown, format!("not known: {why}"), None),
         };
@@ -199,7 +201,7 @@ impl Loss {
     }
 }
 
-fn describe_copies(view: &CopyView, fleet: &FleetModel<'_>) -> String {
+fn describe_copies(view: &CopyView, owner: NodeId, fleet: &FleetModel<'_>) -> String {
     let FleetModel { agent, wording, .. } = fleet;
     let ago = |unix_ms: u64| when(unix_ms.min(agent.now_unix_ms) / 1000, agent.now_unix_ms / 1000);
     let mut parts = Vec::new();
@@ -216,7 +218,8 @@ fn describe_copies(view: &CopyView, fleet: &FleetModel<'_>) -> String {
         _ => parts.push("none yet".to_owned()),
     }
     if let Some(unix_ms) = view.history_since_unix_ms {
-        parts.push(format!("history back to {}", ago(unix_ms)));
+        // After a move or a replacement, the copies on other machines reach further.
+        parts.push(format!("history on {} back to {}", wording.names.name_or_id(&owner), ago(unix_ms)));
     }
     if let Some(left) = view.unsaved {
         parts.push(format!("its data was restored or moved, and {left} yet"));

@@ -37,7 +37,7 @@ impl Subject {
     pub(super) fn locate(&self, daemon: &Daemon, context: &Context) -> Result<(Site, FleetBundle), Problem> {
         let bundle = self.verified_bundle(daemon, context)?;
         let in_use = || Ok(machines_using(&daemon.fleet_status(&*context.observer)?, &self.component));
-        Ok((self.find_site(machines_in(&bundle, context), in_use)?, bundle))
+        Ok((self.find_site(machines_in(&bundle, context), &bundle, in_use)?, bundle))
     }
 
     /// Secrets are sealed for a machine's key, so an agent that could make one up could read the data.
@@ -49,6 +49,7 @@ impl Subject {
     fn find_site(
         &self,
         mut members: Vec<Machine>,
+        bundle: &FleetBundle,
         in_use: impl FnOnce() -> Result<Vec<NodeId>, Problem>,
     ) -> Result<Site, Problem> {
         let component = &self.component;
@@ -61,10 +62,25 @@ impl Subject {
         let why = match &members[..] {
             [only] => return Ok(Site::new(component, only)),
             [] => format!("none is known to have {component}"),
-            several => format!("{component} is on {}", list(several)),
+            several => format!("{component} is on {}", list_with_environments(several, bundle)),
         };
         Err(Problem::usage("cannot choose a machine", why, "name one with --machine"))
     }
+}
+
+/// A restore on the wrong one would replace production's data, so machines of several environments are told apart.
+fn list_with_environments(machines: &[Machine], bundle: &FleetBundle) -> String {
+    let mut by_environment: BTreeMap<String, Vec<Machine>> = BTreeMap::new();
+    for member in bundle.census().map(|census| census.enrolments()).unwrap_or_default() {
+        if let Some(machine) = machines.iter().find(|machine| machine.node == member.node) {
+            by_environment.entry(member.ring).or_default().push(machine.clone());
+        }
+    }
+    if by_environment.len() < 2 {
+        return list(machines);
+    }
+    let parts = by_environment.iter().map(|(environment, own)| format!("{} in {environment}", list(own)));
+    Vec::from_iter(parts).join(", and on ")
 }
 
 /// Returns the members of `bundle`, with their names.
@@ -104,8 +120,9 @@ impl Moment {
         let backup = self.backup.as_ref().map(open).transpose()?;
         let points = Points::find(component, daemon, backup.as_ref(), context)?;
         let members = machines_in(&bundle, context);
-        let site =
-            self.subject.find_site(members.clone(), || Ok(machines_using(&points.status, component)))?;
+        let site = self
+            .subject
+            .find_site(members.clone(), &bundle, || Ok(machines_using(&points.status, component)))?;
         let gaps = find_gaps(&points, daemon);
         Ok(Past {
             site,
