@@ -37,8 +37,10 @@ pub fn add(scenario: &mut Scenario, seed: u64) {
         let requests = between(&mut draw, 20, 500);
         let after_s = between(&mut draw, 1, plan.trial_s);
         plan.enough = Some(Enough { requests, after_s });
-        // A machine takes a release back for a crash of its host only within the trial, which may now be that short.
-        if let HealthModel::CrashesHost(after) = &mut scenario.releases[1].health {
+        // Only a fault within the trial is sure to stop the release, and the trial may now be that short.
+        if let HealthModel::CrashesHost(after) | HealthModel::FailsAfter(after) =
+            &mut scenario.releases[1].health
+        {
             *after = (*after).min(u64::from(after_s) * 1_000 - 500);
         }
     }
