@@ -65,21 +65,25 @@ fn check_release(manifest: &Manifest, checker: &Checker<'_>) -> Result<Vec<Strin
 }
 
 /// Returns the machines that would refuse the release, grouped by their reason.
-pub(crate) fn collect_refusals(
+pub(super) fn collect_refusals(
     manifest: &Manifest,
     machines: &[NodeId],
     daemon: &Daemon,
 ) -> BTreeMap<String, Vec<NodeId>> {
-    let request = request::Accepts {
-        component: manifest.component.clone(),
-        definition: manifest.definition.clone(),
-        platforms: manifest.builds.iter().flat_map(Builds::platforms).cloned().collect(),
-    };
     let mut refusals: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    for (machine, answer) in daemon.ask_each(machines, &request) {
+    for (machine, answer) in daemon.ask_each(machines, &question_about(manifest)) {
         if let Ok(Some(why)) = answer {
             refusals.entry(literal(&why)).or_default().push(machine);
         }
     }
     refusals
+}
+
+/// Returns the request to which a machine answers why it would not take the release.
+pub(crate) fn question_about(manifest: &Manifest) -> request::Accepts {
+    request::Accepts {
+        component: manifest.component.clone(),
+        definition: manifest.definition.clone(),
+        platforms: manifest.builds.iter().flat_map(Builds::platforms).cloned().collect(),
+    }
 }

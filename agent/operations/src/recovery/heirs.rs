@@ -11,6 +11,7 @@ use groundswell_release::audiences;
 use groundswell_release::bundle::FleetBundle;
 use groundswell_release::problem::Problem;
 use groundswell_state::copies::RESTORING_RING;
+use groundswell_units::formatting::literal;
 
 use super::succession::{Lost, Newcomer, Roster, Succession};
 use super::successors::Successors;
@@ -20,7 +21,7 @@ use crate::copies::FoundCopy;
 use crate::courier::{Authority, Courier};
 use crate::fleet::editor::Editor;
 use crate::members::Machine;
-use crate::publishing::acceptance::collect_refusals;
+use crate::publishing::acceptance::question_about;
 use crate::replicas::homes::{all_holders, is_drained, release_of_group};
 use crate::transit::{Executor, HandOver, Step};
 
@@ -113,7 +114,8 @@ pub(super) fn check_movable(lost: &Lost, needed: &[GroupId], status: &Status) ->
     Ok(())
 }
 
-/// Fails if a member could not run these groups. Once it has their data, no other machine can be named instead.
+/// Fails unless the member says that it could run these groups. Once it has their data, no other machine can be
+/// named instead.
 pub(super) fn check_takes(
     heir: &Machine,
     groups: &[&GroupStatus],
@@ -123,10 +125,12 @@ pub(super) fn check_takes(
 ) -> Result<(), Problem> {
     for group in groups {
         let Some(release) = release_of_group(group, agent, fleet) else { continue };
-        if let Some((refusal, _)) =
-            collect_refusals(&release.manifest, &[heir.node], agent.daemon).pop_first()
-        {
-            let why = format!("{heir} would not run {}: {refusal}", group.component);
+        let answer = agent.daemon.ask(heir.node, &question_about(&release.manifest)).map_err(|error| {
+            let why = format!("{heir} did not say whether it would run {}: {error}", group.component);
+            Problem::unreachable(what, why, "run this again once it answers, or name another machine")
+        })?;
+        if let Some(refusal) = answer {
+            let why = format!("{heir} would not run {}: {}", group.component, literal(&refusal));
             return Err(Problem::refused(
                 what,
                 why,

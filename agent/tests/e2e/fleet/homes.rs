@@ -66,6 +66,22 @@ fn a_member_that_could_not_run_it_gets_no_state() {
 }
 
 #[test]
+fn a_member_that_does_not_answer_gets_no_state() {
+    let mut fleet = Fleet::joined(&["a", "b", "c"]);
+    write_web(&fleet, "");
+    fleet.ok("fleet enrol b --labels class=db @b");
+    fleet.ok(&format!("{DEPLOY} --class db @b"));
+    until("that the files are kept", || fleet.path("a/data/stock.json").exists());
+    fleet.until_status("b", "two copies", |status| {
+        status.membership.copies.iter().any(|copy| copy.holders.len() == 2)
+    });
+
+    fleet.stop("b", Signal::TERM);
+    fleet.stop("c", Signal::TERM);
+    fleet.says("fleet replace b c --yes @a", 5, &["did not say whether it would run web"]);
+}
+
+#[test]
 fn a_drained_machine_takes_state_and_is_bound_once_that_is_lifted() {
     let fleet = Fleet::joined(&["a"]);
     fleet.ok("fleet drain a --yes @a");
