@@ -393,6 +393,20 @@ fn failed_release(component: &str) -> RolloutStatus {
 }
 
 #[test]
+fn the_logs_of_a_machine_that_does_not_answer_are_not_suggested() {
+    let suggests_logs = |agent: &AgentStatus| {
+        attention(agent).iter().flat_map(|item| &item.remedies).any(|remedy| remedy.verb == Verb::Logs)
+    };
+    let mut agent = fleet();
+    agent.node.rollouts = vec![failed_release("api")];
+    assert!(suggests_logs(&agent));
+
+    let node = agent.node.rollouts[0].votes[0].node;
+    agent.health.unanswered.push(Unanswered { node, since_unix_ms: NOW_MS, why: String::new() });
+    assert!(!suggests_logs(&agent));
+}
+
+#[test]
 fn a_failed_release_needs_attention_only_while_nothing_takes_its_place() {
     let mut agent = fleet();
     agent.node.rollouts = vec![failed_release("api")];

@@ -90,7 +90,18 @@ impl<'a> Survey<'a> {
         }
         items.extend(conflicts::unresolved(status).map(conflict_item));
         items.extend(self.outages(&items));
+        self.drop_unreadable_logs(&mut items);
         items
+    }
+
+    /// A machine's logs are only on that machine.
+    fn drop_unreadable_logs(&self, items: &mut [Item]) {
+        let unanswered = self.agent.health.unanswered.iter();
+        let silent: BTreeSet<String> =
+            unanswered.map(|call| self.wording.names.argument(&call.node)).collect();
+        for item in items {
+            item.remedies.retain(|remedy| remedy.verb != Verb::Logs || !silent.contains(&remedy.machines));
+        }
     }
 
     fn unsupported_agents(&self) -> Vec<Item> {
