@@ -154,10 +154,13 @@ class NetworkMachine(Machine, ABC):
 
     def use(self) -> Use:
         process = Path(f"/proc/{self.agents()[-1]}")
+        # The agent keeps one copy of its program, which in a debug build outweighs all the rest.
+        program = self.data / "swell-for-units"
+        program_bytes = program.stat().st_size if program.exists() else 0
         return Use(
             descriptors=len(os.listdir(process / "fd")),
             memory_mib=number_after("RssAnon:", process / "status") // 1024,
-            disk_mib=shutil.disk_usage(self.data).used >> 20,
+            disk_mib=(shutil.disk_usage(self.data).used - program_bytes) >> 20,
             processes=len(self.processes()),
         )
 
