@@ -83,7 +83,7 @@ impl Daemon {
         self.survey(nodes, request, &Unobserved)
     }
 
-    /// Asks like [`Self::ask_each`], and leaves out the members that give no answer.
+    /// Asks several members, and leaves out those that give no answer.
     pub fn answers<R: Request>(&self, nodes: &[NodeId], request: &R) -> BTreeMap<NodeId, R::Answer> {
         let replies = self.ask_each(nodes, request).into_iter();
         replies.filter_map(|(node, reply)| Some((node, reply.ok()?))).collect()
@@ -102,7 +102,7 @@ impl Daemon {
         self.runtime.block_on(replies.filter_map(std::future::ready).take(count).collect())
     }
 
-    /// Asks like [`Self::ask_each`], and shows how many have replied.
+    /// Asks several members, and shows how many have replied.
     pub fn survey<R: Request>(
         &self,
         nodes: &[NodeId],

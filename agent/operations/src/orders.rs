@@ -1,4 +1,4 @@
-//! Finds the machines that orders are for, and the key that reads their output. [`crate::courier`] signs and gives an order.
+//! Finds the machines that orders are for, and the key that reads their output. `courier` signs and gives an order.
 
 use groundswell_api::calls::CallError;
 use groundswell_api::calls::request::Obey;

@@ -106,7 +106,7 @@ impl SecretsKey {
         Self { unsaved: Some(Arc::default()), ..self.clone() }
     }
 
-    /// Writes the key that was made since [`Self::deferred`], if any. Nothing that it protects may be published before.
+    /// Writes the key that was made since `deferred`, if any. Nothing that it protects may be published before.
     pub fn save(&self, context: &Context) -> Result<(), Problem> {
         let Some(key) = self.unsaved.as_ref().and_then(|unsaved| unsaved.get()) else { return Ok(()) };
         write_into_directory(key, context)

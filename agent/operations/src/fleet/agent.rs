@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 
-/// Calls [`remember`], unless an agent is remembered already.
+/// Calls `remember`, unless an agent is remembered already.
 pub fn remember_first(context: &Context) -> String {
     if context.remembered_agent() == Ok(None) { remember(context) } else { String::new() }
 }

@@ -30,7 +30,7 @@ pub struct Endpoint {
     /// The same in words.
     #[serde(skip)]
     clients: Option<String>,
-    /// [`super::old_defaults`] warns of it.
+    /// The module `old_defaults` warns of it.
     #[serde(skip)]
     pub lacks_from: bool,
     /// Only the program's own settings keep it on loopback.

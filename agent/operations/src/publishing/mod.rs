@@ -3,7 +3,7 @@
 //! 1. [`Publication::check`], in `checks.rs`, checks a release or bundle. It is the only way to a [`Publication`].
 //! 2. [`Publication::outline`] is its part of the plan that the operator agrees to.
 //! 3. [`Publication::sign`] signs it with the [`keys`].
-//! 4. [`Publication::publish`] hands it to an agent, unless another release has come first. [`Publication::ship`] does
+//! 4. [`Publication::publish`] hands it to an agent, unless another release has come first. `Publication::ship` does
 //!    that too, or leaves it for further signers.
 
 pub(crate) mod acceptance;

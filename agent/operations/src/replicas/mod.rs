@@ -134,7 +134,7 @@ pub(crate) fn informed_status(
     }
 }
 
-/// Finds a group like [`find_group`], and returns it with an [`informed_status`].
+/// Finds a group like `find_group`, and returns it with an `informed_status`.
 pub fn informed_group(
     component: &ComponentName,
     audience: &Select,

@@ -1,6 +1,6 @@
 //! Has the program `swell-sim` play a good release under a plan.
 //!
-//! Its hidden command `rehearse` reads one JSON object, and answers with a line of JSON for each [`Message`].
+//! Its hidden command `rehearse` reads one JSON object, and answers with a line of JSON for each `Message`.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::ops::Range;
