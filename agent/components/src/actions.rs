@@ -13,6 +13,7 @@ use crate::fence::await_lease;
 use crate::installation::Clearance;
 use crate::lifecycle::Lifecycle;
 use crate::memory::check_total;
+use crate::state_watch::look_for_data;
 use crate::version::Version;
 
 impl From<WorkError> for ActionError {
@@ -106,6 +107,8 @@ async fn start_as_is(component: &mut Lifecycle) -> Result<ActionOutcome, ActionE
     let has_process = installed.outbox().status().has_process;
     match installed.current().filter(|_| has_process) {
         Some(tree) => {
+            // An owner asks for no lease while its data counts as lost.
+            look_for_data(installed).await;
             await_lease(installed.data(), &installed.config().name, &installed.definition_of(tree)).await;
             start(component, tree).await
         }

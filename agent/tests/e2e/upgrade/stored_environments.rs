@@ -3,7 +3,6 @@
 //! In the archive, m4 is staging and the others are production. `shop` runs in both, each with its own secret. m3 runs
 //! `db`, which has failover, a network policy and three snapshots. `ci.key` is limited to `shop` in staging.
 
-use std::assert_matches;
 use std::fs;
 use std::process::Command;
 
@@ -33,10 +32,9 @@ fn environments_of_the_fifth_version_keep_their_secrets_standbys_and_limited_key
         machine.append(&overrides(machine));
     }
     fleet.start_all();
-    // Unpacking has given the state another inode. The command accepts the data at once, but reports a failure as long
-    // as the machine waits for its lease.
-    let accepted = fleet.run("component start db --as-is --machine m3 --yes");
-    assert_matches!(accepted.status.code(), Some(0 | 7), "{accepted:?}");
+    // Unpacking has given the state another inode.
+    fleet.until_prints("status --all @m3", "the data of db is gone from this machine");
+    fleet.ok("component start db --as-is --machine m3 --yes");
     assert_is_whole(&fleet, MEMBERS);
 
     fleet.ok("snapshot verify db @m3");
