@@ -65,6 +65,17 @@ fn one_failing_machine_is_restarted_and_many_take_the_last_update_back() {
 }
 
 #[test]
+fn a_failover_shows_the_reason_of_a_standby_beside_that_of_the_owner() {
+    let mut agent = fleet();
+    for (index, why) in ["its data is gone", "its copy is too old"].into_iter().enumerate() {
+        add_trouble(&mut agent, index + 1, "web", &[]);
+        agent.health.troubles[index].kind = TroubleKind::Failover;
+        agent.health.troubles[index].why = why.to_owned();
+    }
+    assert_eq!(attention(&agent)[0].why, "on m1: its data is gone; on m2: its copy is too old");
+}
+
+#[test]
 fn a_caller_that_fails_with_the_update_of_what_it_uses_takes_that_update_back() {
     let api = ComponentName::new("api").unwrap();
     let update = |unix_ms| {

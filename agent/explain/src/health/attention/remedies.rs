@@ -44,7 +44,7 @@ impl Survey<'_> {
             item.advice = Some(advice.to_owned());
         } else if item.kind == TroubleKind::Failover {
             item.advice =
-                Some("the line `standby` in `swell status` shows which machines are ready".to_owned());
+                Some("the line `standby` in `swell status --all` shows which machines are ready".to_owned());
         } else if item.kind == TroubleKind::SetAside {
             item.advice = Some("it stays until you remove it".to_owned());
         } else if item.kind == TroubleKind::Uncopied {

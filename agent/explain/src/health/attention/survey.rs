@@ -28,7 +28,7 @@ use crate::health::{environment_of, member};
 use crate::older_agents;
 use crate::{Wording, behind, conflicts, environments, replicas, watch};
 
-const REJECTING_MACHINES_SHOWN: usize = 6;
+const OWN_REASONS_SHOWN: usize = 6;
 const MACHINES_NAMED: usize = 5;
 
 pub(super) struct Survey<'a> {
@@ -166,8 +166,9 @@ impl<'a> Survey<'a> {
         let why = if troubles.iter().all(|trouble| trouble.why == first.why) {
             first.why.clone()
         } else {
-            // Each machine rejects other clients, where other troubles mostly have one cause.
-            let shown = if key.kind == TroubleKind::Rejected { REJECTING_MACHINES_SHOWN } else { 1 };
+            // Each machine rejects other clients, and has its own part in a failover. Other troubles mostly have one cause.
+            let has_own_reasons = matches!(key.kind, TroubleKind::Rejected | TroubleKind::Failover);
+            let shown = if has_own_reasons { OWN_REASONS_SHOWN } else { 1 };
             let reason =
                 |trouble: &&Trouble| format!("on {}: {}", self.wording.machine(&trouble.node), trouble.why);
             troubles.iter().take(shown).map(reason).collect::<Vec<_>>().join("; ")
