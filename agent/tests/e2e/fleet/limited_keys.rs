@@ -57,7 +57,12 @@ fn a_machine_obeys_a_key_only_within_its_limit() {
     fleet.write("blog/component.toml", "name = 'blog'\nrun = ['true']\nbuild.command = 'false'");
     fleet.says("deploy blog --yes --key ci.key @a", REFUSED, &["this is for blog"]);
     fleet.says("fleet drain a --yes --key ci.key @a", REFUSED, &["only a key without limits"]);
-    fleet.says(run, REFUSED, &["rights of root"]);
+    // The first version runs as the tests' user.
+    if rustix::process::geteuid().is_root() {
+        fleet.says(run, REFUSED, &["rights of root"]);
+    } else {
+        fleet.ok(run);
+    }
     fleet.add_script("web", "2", SLEEPS, "");
     let second = fleet.build("web", "2", "--ring default");
     fleet.says(&format!("release sign {second} --key ci.key"), REFUSED, &["does not run as swell-web"]);

@@ -477,8 +477,9 @@ fn trying_a_plan_takes_the_simulator_and_says_how_to_get_it() {
     let workspace = Workspace::new();
     workspace.write("plan.toml", "preset = 'immediate'");
     let programs = Path::new(SWELL).parent().expect("a folder");
-    let alone = tempfile::tempdir_in(programs).expect("a folder");
-    fs::hard_link(SWELL, alone.path().join("swell")).expect("a link");
+    let alone = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
+    // A copy that this process writes cannot be run while another test's child still has it open.
+    assert!(Command::new("cp").arg(SWELL).arg(alone.path()).status().expect("cp runs").success());
     let try_with = |path: &Path| {
         let mut command = Command::new(alone.path().join("swell"));
         command.args("release plan --try plan.toml --machines 3 --runs 1".split(' '));
